@@ -29,8 +29,8 @@ class ActivityRecorder {
 
   virtual ~ActivityRecorder() = default;
 
-  // Records `count` requests or watch events with `bytes` in total. It is called for every request,
-  // so under load it should neither lock nor allocate.
+  // Records `count` requests or watch events whose total size is `bytes`. It is called for every
+  // request, so under load it should neither lock nor allocate.
   virtual void Count(Kind kind, const ClientName& client, std::string_view key, size_t count,
                      size_t bytes) = 0;
   virtual void AddSlowRequest(kvd::v1::SlowRequest request) = 0;

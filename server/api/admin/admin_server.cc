@@ -74,13 +74,16 @@ HttpRoutes AdminServer::Routes(const std::string& console_folder) {
   return routes;
 }
 
-// Each route has a queue of its own, so that a flood of scrapes doesn't delay the probes.
+// Wraps `handler` so that it runs on `routes_loop_`, with at most kRunningPerRoute requests in
+// progress. Each route has its own throttle, so that a flood of /metrics requests does not delay
+// the health probes.
 HttpHandler AdminServer::OnRoutesThread(HttpHandler handler) {
   return [this, handler = std::move(handler), throttle = std::make_shared<Throttle>()](
              const HttpRequest& request, HttpRespond respond) {
     auto begin = [=, this, respond = std::move(respond)](Throttle::Ticket ticket) mutable {
       if (ticket == nullptr) return;  // The client has disconnected.
-      // A pair destroys its second element first, so the throttle outlives the ticket.
+      // Hold the ticket until the response is sent. The throttle must outlive the ticket, which the
+      // pair ensures by destroying its second element first.
       HttpRespond release = [held = std::pair(throttle, std::move(ticket)),
                              respond = std::move(respond)](HttpResponse response) mutable {
         std::move(respond)(std::move(response));
@@ -88,7 +91,7 @@ HttpHandler AdminServer::OnRoutesThread(HttpHandler handler) {
       };
       routes_loop_->Post(std::bind_front(handler, request, std::move(release)));
     };
-    const Call placeholder;  // For a request that has no call.
+    const Call placeholder;  // Acquire needs a Call, but `request.call` may be null.
     throttle->Acquire(request.call != nullptr ? *request.call : placeholder,
                       Throttle::kCostMax / kRunningPerRoute, std::move(begin));
   };
@@ -140,7 +143,8 @@ void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpR
         std::string lines;
         bool all_ok = true;
         for (const Probes::Answer& answer : answers) {
-          // The probes are closed during startup and shutdown, but /livez must still succeed then.
+          // During startup and shutdown, the only answer is a failure named kClosed. /livez must
+          // still succeed then, so it ignores that failure.
           const bool ok =
               answer.status.ok() || (kind == ProbeKind::kLive && answer.name == Probes::kClosed);
           all_ok = all_ok && ok;
@@ -170,7 +174,8 @@ void AdminServer::AnswerHealth(const HttpRequest& request, HttpRespond respond) 
         return !is_alarm || !Excludes(request, name);
       },
       [metrics = metrics_, kind, respond = std::move(respond)](Probes::Answers answers) mutable {
-        // Older kubeadm uses this for liveness, so like /livez it must pass during startup.
+        // Older kubeadm versions use /health?serializable=true as the liveness probe. Like /livez,
+        // it must pass during startup, so drop the kClosed ("not serving") failure.
         if (kind == ProbeKind::kHealthSerializable)
           std::erase_if(answers, [](const auto& answer) { return answer.name == Probes::kClosed; });
         const auto first_failure = std::find_if(

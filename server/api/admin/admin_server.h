@@ -24,9 +24,12 @@ struct AdminOptions {
   std::vector<std::string> urls = {};     // --listen-metrics-urls. Empty if the port is off.
   const tls::Credentials* tls = nullptr;  // Needed for https://. Must outlive the server.
   size_t connections_max = 256;           // At the limit, a new connection evicts another.
-  absl::Duration request_timeout = absl::Seconds(5);  // For reading a request or a response.
-  absl::Duration probe_timeout = absl::Seconds(4);    // Shorter than a typical prober's.
-  std::shared_ptr<MemoryBudget> budget = nullptr;     // See HttpOptions.
+  // How long a client may take to send a request or to read the response.
+  absl::Duration request_timeout = absl::Seconds(5);
+  // How long a handler may take before the response is 503. It is shorter than a typical health
+  // checker's timeout.
+  absl::Duration probe_timeout = absl::Seconds(4);
+  std::shared_ptr<MemoryBudget> budget = nullptr;  // Shared with the process's other ports.
   // The functions below are optional, and run on any thread.
   //
   // Whether the process is waiting for the other initial members, a leader or an operator. In that
@@ -36,7 +39,7 @@ struct AdminOptions {
   std::function<std::string()> waits_for = {};
   // What is delaying the shutdown, or empty if nothing is. Shown by /readyz?verbose.
   std::function<std::string()> stopping = {};
-  // Returns the console's routes below the URL path `folder`. Empty if the console is off.
+  // Returns the console's routes below the URL path `folder`. Unset if the console is off.
   std::function<HttpRoutes(const std::string& folder)> console = {};
 };
 

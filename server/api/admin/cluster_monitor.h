@@ -21,8 +21,8 @@ struct MonitoredServices {
   std::function<QuotaReport()> quotas;
 };
 
-// The services start and stop the monitor together with the client port. The two queries are
-// thread-safe, and call `done` exactly once, on any thread.
+// The services start and stop the monitor together with the client port. ClusterStatus and
+// ClusterActivity are thread-safe, and call `done` exactly once, on any thread.
 class ClusterMonitor {
  public:
   virtual ~ClusterMonitor() = default;
@@ -31,11 +31,12 @@ class ClusterMonitor {
   virtual void Start(MonitoredServices services) = 0;
   virtual void Stop() = 0;  // Fails all pending and future queries.
   // Notifies the other members of this member's shutdown. Call it once, right after Stop. The
-  // future becomes ready when all calls have finished; wait for it, but don't call get().
+  // future becomes ready when all notifications have finished. Call wait() on it, not get(), which
+  // would throw because the promise is destroyed without a value.
   virtual std::future<void> AnnounceStop() = 0;
 
-  // kWithClients is like kProtobuf but also identifies clients, so only root and observers may
-  // receive it.
+  // kWithClients is like kProtobuf but also identifies clients, so only root and users with the
+  // kvd:observer role may receive it.
   enum class Encoding { kProtobuf, kWithClients, kJson };
   // Yields an encoded kvd.v1.ClusterStatusResponse.
   virtual void ClusterStatus(Encoding encoding, Done<std::string> done) = 0;

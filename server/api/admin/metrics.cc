@@ -58,8 +58,9 @@ constexpr absl::Duration kSlowApplyThreshold = absl::Milliseconds(100);
 // The label values, in the order of RpcType.
 constexpr std::array kRpcTypes = {"unary", "client_stream", "server_stream", "bidi_stream"};
 
-// The status codes as grpc-go's Prometheus library spells them, because alerting rules use them.
-// QuotaExceeded is not a gRPC code; it keeps a tenant at its quota from triggering those alerts.
+// The status codes, spelled as in grpc-go's Prometheus library because alerting rules match on
+// them. QuotaExceeded is kvd's own addition, so that a tenant that hits its quota does not trigger
+// the alerts for gRPC errors.
 constexpr size_t kQuotaCode = 17;
 constexpr std::array<std::string_view, kQuotaCode + 1> kCodes = {
     "OK",       "Canceled",        "Unknown",          "InvalidArgument",   "DeadlineExceeded",
@@ -135,13 +136,15 @@ double BootTime() {
 double ProcessStat(size_t field) {
   std::string line;
   std::getline(std::ifstream("/proc/self/stat"), line);
-  // Field 2 is the name of the command in parentheses. It may contain spaces.
+  // Field 2 is the command name in parentheses and may contain spaces, so split only the text after
+  // it. That text starts with a space, which puts field N at index N - 2.
   const std::vector<std::string> fields = absl::StrSplit(line.substr(line.rfind(')') + 1), ' ');
   double value = 0;
   return field - 2 < fields.size() && absl::SimpleAtod(fields[field - 2], &value) ? value : 0;
 }
 
 void AddProcess(MetricsPage& page) {
+  // The ProcessStat fields below are utime (14), stime (15), starttime (22) and vsize (23).
   const auto ticks = static_cast<double>(sysconf(_SC_CLK_TCK));
   const size_t files = CountOpenFiles();
   rlimit limit{};
@@ -416,6 +419,7 @@ std::string ReportedCause(const Slowness& slow, absl::Duration tolerance) {
 }
 
 uint64_t ResidentBytes() {
+  // Field 24 is the resident set size in pages.
   return static_cast<uint64_t>(ProcessStat(24)) * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
 }
 
@@ -546,7 +550,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
         started_(state->rpc_started.Add(labels_)),
         received_(state->rpc_received.Add(labels_)),
         sent_(state->rpc_sent.Add(labels_)) {
-    // Create both series at 0 now, because dashboards show nothing while a series is missing.
+    // Create these two counters now, at 0, because dashboards show nothing for a missing series.
     HandledCounterFor(absl::StatusCode::kOk);
     HandledCounterFor(absl::StatusCode::kUnavailable);
   }
@@ -577,6 +581,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
     state_->client_sent_bytes.Increment(static_cast<double>(bytes));
   }
 
+  // If this is a KV or Lease method, adds its latencies and server-side failures to `totals`.
   void AddTo(RequestTotals& totals) const {
     using enum absl::StatusCode;
     const Histogram* histogram = duration_histogram_.load(std::memory_order_acquire);

@@ -59,7 +59,8 @@ struct Gauges {
   QuotaReport quotas = {};
 };
 
-// Returns "disk", "processor", "link" or "apply", or "" if the delay is within the tolerance.
+// Returns why a member is slow ("disk", "processor", "link" or "apply"), or "" if its delay is
+// below `tolerance`.
 std::string ReportedCause(const Slowness& slow, absl::Duration tolerance);
 
 // Totals for KV and lease requests since the process started.
@@ -101,7 +102,7 @@ class Metrics {
   // Sets the callback that supplies the gauges on each scrape, or removes it if `gauges` is empty.
   // The previous callback is never invoked after this returns.
   void SetGaugeSource(std::function<Gauges()> gauges);
-  // Operations that clients of this member requested, including those in transactions.
+  // These count the operations of this member's clients, including those in transactions.
   void CountRange();
   void CountPut(size_t bytes);
   void CountDelete();

@@ -10,7 +10,8 @@ namespace kv::api {
 // Collects the answers of one Ask.
 struct Probes::Round {
   Answers answers;
-  // Counts the pending probes, plus one for Ask itself so that `done` never runs under the lock.
+  // The number of probes that have not answered, plus one that Ask holds until it has released the
+  // mutex. The extra count keeps `done` from running under the lock.
   std::atomic<size_t> pending = 1;
   Done done;
 };

@@ -33,13 +33,13 @@ enum class ProbeKind {
 // during startup and shutdown. Thread-safe.
 class Probes {
  public:
-  // Before the first Open, `waits_for` supplies the reason why the member isn't serving yet. It may
-  // be called from any thread.
+  // `waits_for` describes what startup is waiting for, which Ask reports until the first Open. It
+  // may be called from any thread.
   explicit Probes(std::function<std::string()> waits_for = {}) : waits_for_(std::move(waits_for)) {}
   using Set = std::vector<std::pair<ProbeKind, Probe>>;
   void Open(Set set);
-  // Starts no further probes. Ask then reports `reason` or, if that is empty, the result of
-  // `waits_for`.
+  // After this call, Ask runs no probes and reports a failure with `reason` instead. If `reason` is
+  // empty, it uses the result of `waits_for`.
   void Close(std::string_view reason);
   void AwaitIdle();  // Blocks until all probes that were started have answered.
 
@@ -50,8 +50,8 @@ class Probes {
   using Answers = std::vector<Answer>;
   using Done = absl::AnyInvocable<void(Answers) &&>;
   // Runs the probes of `kind` that `wanted` selects, in parallel, and passes their results to
-  // `done` in order. While closed, the only result is a failure named kClosed that carries the
-  // reason.
+  // `done` in order. While the set is closed, the only result is a failure that is named kClosed
+  // and says why the member isn't serving.
   static constexpr std::string_view kClosed = "started";
   void Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wanted, Done done);
   bool Has(ProbeKind kind, std::string_view name) const;

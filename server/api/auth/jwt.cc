@@ -66,7 +66,8 @@ tls::Owned<EVP_PKEY> ParseJwk(json& jwk) {
   };
   const auto bytes = [&](const char* name) { return DecodeBase64Url(text(name)).value_or(""); };
   const std::string curve = text("crv");
-  const std::string point = "\x04" + bytes("x") + bytes("y");  // Uncompressed (SEC 1 §2.3.3).
+  // The elliptic curve point, in the uncompressed encoding (SEC 1 §2.3.3).
+  const std::string point = "\x04" + bytes("x") + bytes("y");
   const auto modulus = Own<BN_free>(NewNumber(bytes("n")));
   const auto exponent = Own<BN_free>(NewNumber(bytes("e")));
   const auto builder = Own<OSSL_PARAM_BLD_free>(OSSL_PARAM_BLD_new());
@@ -91,7 +92,8 @@ tls::Owned<EVP_PKEY> ParseJwk(json& jwk) {
   return tls::Owned<EVP_PKEY>(key);
 }
 
-// Checks that a public or private key fits the algorithm. The error says what key is needed.
+// Checks that a public or private key fits the algorithm `method`. The error message is only a noun
+// phrase, such as "a key on the curve P-256", for the caller to put into a sentence.
 absl::Status CheckKeyFits(const EVP_PKEY& key, const std::string& method) {
   // An algorithm name is two letters and a hash size, such as RS256.
   const std::string bits = method.size() == 5 ? method.substr(2) : "";
@@ -118,6 +120,7 @@ absl::StatusOr<tls::Owned<EVP_PKEY>> ReadJwtKey(const std::string& path, const s
   ASSIGN_OR_RETURN(const tls::File file, tls::ReadKeyFile(path));
   if (method.starts_with("HS")) {
     const std::string& secret = file.content;
+    // Reject a public key or certificate as the HMAC secret, because anyone could sign with it.
     const bool is_public =
         absl::StrContains(secret, "PUBLIC KEY") ||
         (absl::StrContains(secret, "CERTIFICATE") && !absl::StrContains(secret, "PRIVATE KEY"));
@@ -211,6 +214,7 @@ struct JwtKeys::Key {
                             text.size()) == 1;
   }
 
+  // Sets up `context` for signing or verifying, depending on `init`.
   bool Begin(EVP_MD_CTX& context, decltype(&EVP_DigestSignInit) init) const {
     const EVP_MD* hash = EVP_get_digestbyname(("SHA" + method.substr(2)).c_str());
     EVP_PKEY_CTX* options = nullptr;

@@ -34,13 +34,15 @@ class JwtKeys {
  public:
   // Reads the key files named in `settings`. Error messages include the path.
   static absl::StatusOr<JwtKeys> Load(const JwtSettings& settings);
-  // Takes the public keys of a JSON Web Key Set (RFC 7517).
+  // Parses the public keys in a JSON Web Key Set (RFC 7517), skipping unusable ones.
   static absl::StatusOr<JwtKeys> FromKeySet(const std::string& json);
 
-  // Signs `username`, `revision`, `expires` and `cluster`. Fails without a private key.
+  // Returns a token with the claims `username`, `revision`, `expires` and `cluster`. Fails if there
+  // is no private key.
   absl::StatusOr<std::string> Sign(const Claims& claims) const;
   bool Verify(std::string_view token) const;  // Checks only the signature, not the claims.
-  // Whether the token's header names one of these keys ("kid"). Only keys of a key set have IDs.
+  // Whether the key ID ("kid") in the token's header matches one of these keys. Only keys loaded by
+  // FromKeySet have IDs.
   bool HasKeyIdOf(std::string_view token) const;
 
  private:

@@ -21,6 +21,7 @@ constexpr size_t kRememberedMax = 50'000;
 absl::Status WrongPassword() { return absl::UnauthenticatedError("wrong password"); }
 absl::Status ClientLeft() { return absl::CancelledError("the client canceled the request"); }
 
+// A bcrypt hash looks like "$2b$10$...", where 10 is the cost.
 bool IsBcryptHash(const std::string& hash, int cost_max) {
   int cost = 0;
   return hash.size() == kHashBytes && hash.starts_with("$2") &&
@@ -79,8 +80,8 @@ void PasswordHasher::Verify(const api::Call& call, std::string_view user, std::s
   // Truncate as bcrypt does, so that longer passwords set under etcd 3.4 still work, as in etcd.
   password = password.substr(0, kPasswordBytesMax);
   if (!CheckPassword(password).ok()) return std::move(done)(WrongPassword());
-  if (hash.empty())
-    hash = NewBcryptSalt(cost_, sources_.secret());  // Takes a full hash, and never matches.
+  // If the user has no hash, verify against a bare salt. That takes just as long and always fails.
+  if (hash.empty()) hash = NewBcryptSalt(cost_, sources_.secret());
   Add(call.connection, {std::move(password), std::move(hash), call.client_waits, std::move(done),
                         std::hash<std::string_view>()(user)});
 }
@@ -91,6 +92,7 @@ bool PasswordHasher::MatchesCache(const Job& job) const {
          ConstantTimeEquals(cached->second, Hmac(hmac_key_, job.hash + job.password));
 }
 
+// Completes the job immediately if its password is in the cache, and queues it otherwise.
 void PasswordHasher::Add(const ConnectionId& from, Job job) {
   {
     const MutexLock lock(mutex_);
@@ -100,7 +102,9 @@ void PasswordHasher::Add(const ConnectionId& from, Job job) {
       Trust(from.client);
     } else {
       if (uses_cache) {
-        job.client_waits = {};  // Always run bcrypt, or a client could guess cheaply by leaving.
+        // The password differs from the cached one, so it is probably a guess. Run bcrypt even if
+        // the client disconnects, and bypass the user's cache until then, to keep guessing slow.
+        job.client_waits = {};
         job.disabled_cache = true;
         cache_disabled_.insert(*job.user);
       }
@@ -133,7 +137,7 @@ void PasswordHasher::RunNext() {
   uint64_t client = 0;
   {
     const MutexLock lock(mutex_);
-    if (queue_.empty()) return;  // The job was abandoned.
+    if (queue_.empty()) return;  // An earlier RunNext dropped this task's job as abandoned.
     client = queue_.front().from.client;
     job = queue_.Pop();
     UpdatePenalty(client);

@@ -63,7 +63,7 @@ class PasswordHasher {
     api::ClientWaits client_waits;
     Done done;
     std::optional<size_t> user = {};  // A hash of the user name. Set only by Verify.
-    bool disabled_cache = false;
+    bool disabled_cache = false;      // Whether this job added `user` to `cache_disabled_`.
   };
 
   void Add(const ConnectionId& from, Job job);
@@ -81,7 +81,8 @@ class PasswordHasher {
   // How many hashes were computed for each client since the queue was last empty.
   std::map<uint64_t, size_t> hashes_computed_ ABSL_GUARDED_BY(mutex_);
   std::set<uint64_t> trusted_ ABSL_GUARDED_BY(mutex_);  // Clients that sent a correct password.
-  std::set<size_t> cache_disabled_ ABSL_GUARDED_BY(mutex_);  // Users whose cache is disabled.
+  // The users (as in Job::user) whose logins currently bypass the cache.
+  std::set<size_t> cache_disabled_ ABSL_GUARDED_BY(mutex_);
   // The cache of correct passwords: maps a bcrypt hash to the HMAC of that hash and its password.
   std::map<std::string, std::string> cache_ ABSL_GUARDED_BY(mutex_);
   const std::unique_ptr<Executor> threads_;

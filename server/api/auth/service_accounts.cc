@@ -9,8 +9,8 @@
 namespace kv::auth {
 namespace {
 
-// The limit on remembered tokens with an unknown signing key. Forgetting a token is harmless: its
-// client just gets UNAVAILABLE again until the next fetch.
+// The maximum size of `first_missed_`. Forgetting a token is harmless: its client just gets
+// UNAVAILABLE again until the keys have been fetched once more.
 constexpr size_t kMissedTokensMax = 10'000;
 
 }  // namespace
@@ -76,6 +76,8 @@ absl::StatusOr<bool> ServiceAccounts::Verify(std::string_view token, const Claim
   }
   if (claims.issuer != current->name) return false;
   if (current->keys.Verify(token)) return true;
+  // The signature is wrong if the token names a known key. Otherwise the key may be new, so ask the
+  // client to retry until the keys have been fetched again.
   if (current->keys.HasKeyIdOf(token)) return false;
   const uint64_t fetch_at_first_use = NoteMiss(token);
   const bool refetched_since_first_use = fetch_at_first_use < current->fetch;

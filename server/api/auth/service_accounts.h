@@ -30,9 +30,9 @@ class ServiceAccounts {
   // Call it right before each request for the keys. Only one request may run at a time.
   void BeginFetch();
   // Replaces all keys with those in `key_set`, a response from /openid/v1/jwks. Keys that an
-  // earlier process saved (kSaved) are ignored if there already are keys. The expected issuer is
-  // taken from `own_token`, which is this pod's token. Fails if kvd's audience is also the API
-  // server's.
+  // earlier process saved (kSaved) never replace existing keys. `own_token` is this pod's token,
+  // and supplies the expected issuer. Fails if that token lists kvd's audience, because kvd would
+  // then accept tokens that are meant for the API server.
   enum class Source { kFetched, kSaved };
   absl::Status SetKeys(Source source, const std::string& key_set, std::string_view own_token);
   bool has_keys() { return issuer() != nullptr; }
@@ -48,10 +48,11 @@ class ServiceAccounts {
   struct Issuer {
     std::string name;
     JwtKeys keys;
-    uint64_t fetch = 0;  // The number of the fetch that got the keys, or 0 for saved keys.
+    uint64_t fetch = 0;  // The value of `fetches_` when the keys arrived, or 0 for saved keys.
   };
   std::shared_ptr<const Issuer> issuer();
-  // Records a token with an unknown key. Returns how many fetches had started at its first use.
+  // Remembers a token whose signing key is unknown. Returns the value that `fetches_` had when the
+  // token was first seen.
   uint64_t NoteMiss(std::string_view token);
 
   const std::string audience_;
@@ -59,7 +60,7 @@ class ServiceAccounts {
   std::shared_ptr<const Issuer> issuer_ ABSL_GUARDED_BY(mutex_);
   uint64_t fetches_ ABSL_GUARDED_BY(mutex_) = 0;  // Fetches started so far.
   bool key_missed_ ABSL_GUARDED_BY(mutex_) = false;
-  // For the hash of each token with an unknown key, the value of `fetches_` at its first use.
+  // Maps the hash of a token with an unknown key to the value of `fetches_` when it was first seen.
   std::unordered_map<size_t, uint64_t> first_missed_ ABSL_GUARDED_BY(mutex_);
 };
 

@@ -19,7 +19,8 @@ constexpr size_t kTokenCacheEntryOverhead = 200;
 constexpr size_t kNonceBytes = 16;
 constexpr absl::Duration kKeyLifetime = absl::Hours(1);
 constexpr absl::Duration kIssuerClockSkewMax = absl::Minutes(1);
-// How long a verified service account token is cached. Kubernetes may withdraw the signing key.
+// How long a verified ServiceAccount token is cached. The time is short, because Kubernetes may
+// withdraw the signing key.
 constexpr absl::Duration kServiceAccountCacheTime = absl::Seconds(10);
 
 bool IsJwt(const std::string& token) { return token.find('.') != std::string::npos; }
@@ -28,7 +29,7 @@ std::string ClusterClaim(uint64_t cluster_id) { return fmt::format("{:x}", clust
 
 struct OwnToken {
   std::string signature;
-  std::string body;  // The encoded token after the signature.
+  std::string body;  // The bytes after the signature, which the signature covers.
   absl::Time initial_expiry;
   Principal principal;
 };
@@ -47,7 +48,8 @@ std::optional<OwnToken> ParseOwnToken(const std::string& token) {
   return parts;
 }
 
-// Returns nullopt if the cluster has no signing key, or if the user is unknown or has no password.
+// Computes the signature of a token for the user `name`. Returns nullopt if the cluster has no
+// signing key, or if the user is unknown or has no password.
 std::optional<std::string> Signature(const Users& users, uint64_t cluster_id,
                                      const std::string& name, const std::string& body) {
   const User* user = users.Find(name);
@@ -102,8 +104,9 @@ TokenId TokenProvider::IdOf(const std::string& token) const {
   return {in.U64(), in.U64()};
 }
 
-// Returns the current time plus the TTL plus a margin of 5% to 10% of the TTL. With this margin,
-// the token of a short-lived client never needs to be extended.
+// Returns the expiry of a token that is used at `now`: the TTL plus a margin of 5% to 10%, rounded
+// to a multiple of period(). Thanks to the margin, a token that is used only briefly never needs to
+// be extended.
 absl::Time TokenProvider::ExpiryAfterUse(absl::Time now) const {
   return absl::UnixEpoch() + absl::Floor(now - absl::UnixEpoch(), period()) + 2 * period() +
          settings_.token_ttl;
@@ -115,8 +118,8 @@ std::string TokenProvider::IssueOwn(const Principal& principal, absl::Time now) 
   PutU64(body, principal.revision);
   PutU64(body, static_cast<uint64_t>(end));
   body += Hmac(nonce_key_, body + principal.user).substr(0, kNonceBytes) + principal.user;
-  // Without a signing key the signature is all zeros, so the token is accepted only because it is
-  // recorded.
+  // Without a signing key the signature is all zeros. Members then accept the token only once its
+  // hash has been recorded in the replicated state.
   const std::string signature =
       Signature(*parts_.store->users(), parts_.cluster_id, principal.user, body)
           .value_or(std::string(kSecretBytes, '\0'));
@@ -164,6 +167,7 @@ absl::StatusOr<Principal> TokenProvider::Use(const std::string& token, absl::Tim
   } else {
     verified = FindRecorded(token);
   }
+  // The token is neither a valid JWT nor recorded and unexpired, but may have a valid signature.
   if (!verified || now >= verified->end) return VerifySignature(token, now);
   const MutexLock lock(mutex_);
   if (!cache_.contains(token)) cache_bytes_ += 2 * token.size() + kTokenCacheEntryOverhead;
@@ -176,6 +180,8 @@ absl::StatusOr<Principal> TokenProvider::Use(const std::string& token, absl::Tim
   return Extend(cached, now);
 }
 
+// Returns the token's principal. If a recorded token has less than a TTL left, also extends it and
+// queues the new expiry for replication.
 Principal TokenProvider::Extend(VerifiedToken& cached, absl::Time now) {
   if (cached.id && cached.end < now + settings_.token_ttl) {
     cached.end = ExpiryAfterUse(now);
@@ -184,6 +190,8 @@ Principal TokenProvider::Extend(VerifiedToken& cached, absl::Time now) {
   return cached.principal;
 }
 
+// Looks up the recorded expiry of one of kvd's own tokens. A token without a record is returned as
+// already expired.
 std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const std::string& token) {
   std::optional<OwnToken> parts = ParseOwnToken(token);
   if (!parts || parts_.jwt != nullptr) return std::nullopt;
@@ -193,7 +201,8 @@ std::optional<TokenProvider::VerifiedToken> TokenProvider::FindRecorded(const st
     return found == ends.end() ? absl::InfinitePast() : absl::FromUnixMillis(found->second);
   };
   absl::Time end;
-  // Read `unreplicated_` first, to avoid missing a token that is being replicated right now.
+  // Read `unreplicated_` before the store. In the other order, a token that moves to the store
+  // between the two reads would be missed.
   {
     const MutexLock lock(mutex_);
     end = expiry_in(unreplicated_);

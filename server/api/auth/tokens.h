@@ -10,8 +10,9 @@
 // - The token is recorded: the issuing member has replicated its hash. A backup doesn't reveal such
 //   tokens, because their nonce is never stored. They stay valid when the signing key changes.
 // - The token has a valid signature: an HMAC-SHA256 of the user's password hash and the rest of the
-//   token, under the current signing key. This allows authentication without a quorum. A backup can
-//   forge such tokens until the password or key changes, so using one never records or extends it.
+//   token, under the current signing key. This allows authentication without a quorum. Anyone with
+//   a backup can forge such tokens until the password or key changes, so using one never records or
+//   extends it.
 //
 // The leader rotates the signing key every hour and after a member is removed, and disabling
 // authentication deletes it. A restored cluster has a new ID, so it accepts neither the recorded
@@ -80,16 +81,17 @@ class TokenProvider {
   // Returns the user in one of kvd's own tokens without verifying it. Empty for anything else.
   static std::string UserOf(const std::string& token);
 
-  // Call both functions several times a second, and propose any returned command to Raft. They keep
-  // returning a command until one has been applied.
-  std::optional<std::string> RecordCommand(absl::Time now);     // Records and extends tokens.
-  std::optional<std::string> KeyCommand(absl::Time now) const;  // Replaces the key at the leader.
+  // Call the next two functions several times a second, and propose any returned command to Raft.
+  // Each keeps returning a command until its change has been applied.
+  std::optional<std::string> RecordCommand(absl::Time now);  // Records and extends tokens.
+  // Rotates the signing key if that is due. Call it only on the leader.
+  std::optional<std::string> KeyCommand(absl::Time now) const;
 
  private:
   struct VerifiedToken {
     Principal principal;
     absl::Time end;
-    std::optional<TokenId> id = {};  // Set only for a recorded token, which a use extends.
+    std::optional<TokenId> id = {};  // Set only for recorded tokens, which are extended when used.
   };
   absl::Duration period() const { return settings_.token_ttl / 20; }
   absl::Time ExpiryAfterUse(absl::Time now) const;

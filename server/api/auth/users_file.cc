@@ -16,7 +16,7 @@
 namespace kv::auth {
 namespace {
 
-// These limits keep a change of all users within one small log entry.
+// These limits ensure that a command that changes every user still fits in a small log entry.
 constexpr size_t kDeclaredUsersMax = 1000;
 constexpr size_t kDeclaredBytesMax = size_t{256} << 10;
 
@@ -40,7 +40,8 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
   if (!list.IsSequence()) return FailedPrecondition("{} must be a list", field);
   for (const YAML::Node& item : list) {
     std::string text = item.Scalar();
-    // An unset template variable would produce an empty prefix, which grants access to all keys.
+    // Reject an empty prefix: it would grant access to all keys, and an unset template variable
+    // could produce one by accident.
     if (text.empty()) return FailedPrecondition("each item of {} must be a non-empty text", field);
     if (field == "roles" && text != kRoot && text != kObserverRole) {
       return FailedPrecondition("roles may contain only {} and {}", kRoot, kObserverRole);

@@ -13,14 +13,17 @@
 namespace kv::auth {
 
 struct UsersFile {
-  UserDeclaration declared;                       // The users, without hashes.
-  std::map<std::string, PasswordFile> passwords;  // By user; omits unusable passwords.
-  absl::Status password_error;                    // The error for the first unusable password.
-  // A hash of `declared` and `passwords`. Never show it to clients: it allows offline guessing.
+  UserDeclaration declared;  // The users, without hashes.
+  // Keyed by user name. Omits passwords whose file is unreadable or invalid.
+  std::map<std::string, PasswordFile> passwords;
+  absl::Status password_error;  // The error for the first omitted password.
+  // A hash of `declared` and `passwords`. Never show it to clients, because they could use it to
+  // guess the passwords offline.
   std::string digest;
 };
 
-// Fails with NOT_FOUND if the file does not exist. Errors may name users. Blocks on the disk.
+// Fails with NOT_FOUND if the file does not exist. Error messages may contain user names. Blocks on
+// disk I/O.
 absl::StatusOr<UsersFile> ReadUsersFile(const Settings& settings, const Sources& sources);
 
 }  // namespace kv::auth

@@ -18,28 +18,33 @@ struct Cost {
   uint64_t bytes = 0;     // The cost for the Throttle.
   int64_t deletions = 0;  // The number of deletions of single keys.
   bool deletes_range = false;
-  uint64_t read_keys = 0;      // A lower bound of the keys in the ranges that the command reads.
-  uint64_t compared_keys = 0;  // The same bound for the ranges that it compares.
-  uint64_t returned = 0;       // An upper bound of the key-values in the response.
+  // A lower bound on the number of keys in the ranges that the command reads.
+  uint64_t read_keys = 0;
+  uint64_t compared_keys = 0;  // Likewise, for the ranges that it compares.
+  uint64_t returned = 0;       // An upper bound on the number of key-values in the response.
 };
 
 // The assumed size of a compared or rewritten value.
 constexpr uint64_t kValueCost = uint64_t{256} << 10;
-// In a multi-tenant cluster, a tenant could enlarge the value after admission, so assume the worst.
+// Replaces kValueCost in a cluster with prefix quotas. An untrusted tenant could enlarge the value
+// after admission, so this assumes the worst.
 constexpr uint64_t kTenantValueCost = uint64_t{1536} << 10;
-// The assumed cost of a range, and the cost of each key in it. The assumed cost is high, because
-// CountAtLeast sees neither small ranges nor the recently deleted keys that a read must skip.
+// The fixed cost of a range whose keys are only estimated, and the cost of each key in it. The
+// fixed cost is high, because the estimate (Mvcc::CountAtLeast) misses small ranges and the
+// recently deleted keys that a read must skip.
 struct RangeCost {
   uint64_t range = 0;
   uint64_t key = 0;
 };
 constexpr RangeCost kReadCost = {.range = uint64_t{256} << 10, .key = 64};
 constexpr RangeCost kDeletionCost = {.range = uint64_t{1} << 20, .key = 1024};
-// The minimum cost of a measured range or value. The data can grow before the command is applied,
-// so the Throttle must not admit more than 128 such ranges or values at a time.
+// The minimum cost of a range or value that was measured in a view. The data can grow before the
+// command is applied, so this minimum keeps the Throttle from admitting more than 128 at a time.
 constexpr uint64_t kMeasuredCostMin = Throttle::kCostMax / 128;
 constexpr uint64_t kMeasuredKeysMax = 2048;
-constexpr double kCostPerMicrosecond = 256;  // Cost per µs of a dry run, which reveals tombstones.
+// Converts the duration of a dry run to a cost. Unlike a key count, the duration includes the work
+// of skipping tombstones.
+constexpr double kCostPerMicrosecond = 256;
 // Once a transaction costs this much, its remaining ranges are not counted.
 constexpr uint64_t kCountingCutoffCost = uint64_t{100} << 20;
 
@@ -49,6 +54,7 @@ uint64_t AddRange(const KvStore& store, const std::string& key, const std::strin
   if (range_end.empty() || cost.bytes >= kCountingCutoffCost) return 0;
   const KeyRange range = KeyRange::FromRequest(key, range_end);
   auto keys = static_cast<uint64_t>(store.mvcc()->CountAtLeast(range));
+  // The estimate is unreliable for a small range, so count its keys if there is a view.
   const bool measures = cost.view != nullptr && keys < kMeasuredKeysMax / 2;
   if (measures) {
     KeyIterator iterator = cost.view->NewIterator(range, Direction::kAscending);
@@ -118,13 +124,17 @@ void AddCost(const KvStore& store, const etcdserverpb::TxnRequest& request, Cost
   cost.bytes = costliest_branch;
 }
 
+// Whether the command might exceed the limit on response size or on rows read, assuming that each
+// returned key-value is as large as the largest allowed request.
 bool MayReturnTooMuch(const Cost& cost, uint64_t request_bytes_max, uint64_t reply_bytes_max) {
   const uint64_t key_values_that_fit = reply_bytes_max / (request_bytes_max + kKeyValueFrameBytes);
   return cost.returned > std::max<uint64_t>(key_values_that_fit, 1) ||
          cost.read_keys > kReadRowsMax / 2;
 }
 
-// Whether a put might exceed its quota, or a deletion that involves a quota might be a no-op.
+// Whether the quotas require a dry run. They do if a put might exceed its quota, or if the request
+// both deletes keys and touches a quota's prefix, because it might then be a no-op (see
+// AdmittedWrite::changes_nothing).
 bool QuotasNeedDryRun(const Quotas& quotas, const Writes& writes, const QuotaDemands& demands) {
   const auto is_affected = [&](const KeyRange& range) {
     return !demands.empty() || quotas.FindOverlap(range).has_value();
@@ -133,7 +143,8 @@ bool QuotasNeedDryRun(const Quotas& quotas, const Writes& writes, const QuotaDem
          !std::ranges::all_of(demands, std::bind_front(SurelyFits, std::cref(quotas)));
 }
 
-// A transaction's range reads delay all other writes, so they also count against the rate limit.
+// Encodes what the command counts against the quotas' write rate limits. A transaction's range
+// reads delay all other writes, so the keys that it reads count too.
 std::string RateChargesOf(const Cost& cost, const Quotas& quotas, QuotaDemands demands,
                           OverRate over_rate) {
   constexpr uint64_t kKeysPerWrite = 20;
@@ -151,7 +162,8 @@ std::optional<AdmittedWrite> WriteAdmission<Request>::AdmitFast(const Quotas* qu
   AddCost(store, request, cost);
   if (cost.deletes_range || cost.deletions > kPointOpsMax) return std::nullopt;
   if (MayReturnTooMuch(cost, request_bytes_max, reply_bytes_max)) return std::nullopt;
-  // While the throttle has headroom, an overestimate delays nobody, so there is no need to measure.
+  // This cost is an overestimate. That delays nobody while the throttle has headroom, but otherwise
+  // a dry run must measure the real cost.
   if (cost.bytes > 0 && !throttle.HasHeadroom(cost.bytes)) return std::nullopt;
   AdmittedWrite admitted{.cost = cost.bytes};
   if (cost.bytes > 0) admitted.limits = {.deletion_bytes = deletion_bytes_max};
@@ -182,6 +194,8 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   AddCost(store, request, measured);
   const auto time_cost = static_cast<uint64_t>(absl::ToDoubleMicroseconds(clock.Uptime() - began) *
                                                kCostPerMicrosecond);
+  // Charge for the measured data or for the dry run's duration, whichever costs more. The duration
+  // is noisy, so its cost is capped at the assumed cost.
   AdmittedWrite admitted{.cost = std::max(measured.bytes, std::min(time_cost, assumed.bytes)),
                          .limits = usual};
   if (admitted.cost > 0) admitted.cost = std::max(admitted.cost, dry_run.deletion_bytes);
@@ -195,8 +209,8 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   const Writes all = WritesOf(request);
   const QuotaDemands demands = DemandsOf(quotas, all);
   const bool only_deletes = dry_run.writes.puts.empty() && QuotasNeedDryRun(quotas, all, demands);
-  // Transactions without puts are not rate-limited, so failing ones could fill the log. Reject them
-  // here instead.
+  // A transaction that puts nothing is not rate-limited, so a client could fill the log with ones
+  // that fail. If the dry run failed, return its error instead of proposing the command.
   if (only_deletes) RETURN_IF_ERROR(dry_run.refusal);
   RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), dry_run.writes));
   admitted.changes_nothing = only_deletes && dry_run.deletion_bytes == 0;

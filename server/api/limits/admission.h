@@ -22,14 +22,15 @@
 
 namespace kv::api {
 
-// The maximum number of operations and comparisons in a small transaction.
+// A transaction counts as small if it has at most this many operations and comparisons.
 inline constexpr int kPointOpsMax = 8;
 
 struct AdmittedWrite {
   uint64_t cost = 0;                      // The cost for the Throttle.
   std::string rate_charges = {};          // Appended to the command (server/kv/rate_limiter.h).
   std::optional<WorkLimits> limits = {};  // Not set if the request's size bounds its work.
-  uint64_t large_deletion_bytes = 0;      // If not 0, call CheckSpareMemory first.
+  // Nonzero for a large deletion. Pass it to CheckSpareMemory before proposing the write.
+  uint64_t large_deletion_bytes = 0;
   // If set, the write is a no-op, so respond from the dry run's view instead of proposing it.
   // Quotas don't limit no-op writes, which could otherwise fill the log.
   bool changes_nothing = false;
@@ -50,7 +51,8 @@ struct WriteAdmission {
   uint64_t deletion_bytes_max = 0;
 };
 
-// Returns the memory that every member can spare, or RESOURCE_EXHAUSTED if that is below `bytes`.
+// Returns the smallest amount of spare memory that any member reports, or RESOURCE_EXHAUSTED if
+// that is less than `bytes`.
 absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& cluster,
                                           uint64_t bytes);
 

@@ -9,8 +9,8 @@ namespace kv::api {
 
 class GoAwayTimer {
  public:
-  // Returns true when a GOAWAY is due, which happens once per slow period. Call it about once a
-  // second.
+  // Returns true when a GOAWAY is due, which is once the member has been slow for kGoAwayDelay. It
+  // must then keep up for kRearmDelay before another one can be due. Call it about once a second.
   bool Due(bool keeps_up, absl::Duration now) {
     if (keeps_up_ != keeps_up) {
       keeps_up_ = keeps_up;

@@ -13,8 +13,10 @@
 namespace kv::api {
 namespace {
 
-constexpr int kPauseToMeasurementRatio = 4;  // Limits measuring to 20% of a thread.
+// Pausing this many times longer than a measurement took limits measuring to 20% of a thread.
+constexpr int kPauseToMeasurementRatio = 4;
 
+// Whether any quota is new, or has not had its usage measured since the last compaction.
 bool NeedsMeasurement(const View& view) {
   for (size_t i = 0; view.quotas() != nullptr && i < view.quotas()->size(); ++i) {
     if ((*view.quotas())[i].measured != view.applied_state().compacted) return true;
@@ -34,6 +36,8 @@ void QuotaReconciler::Declare(std::vector<Quota> declared) {
   declared_.swap(declared);
 }
 
+// Returns the changes that would make the replicated quotas match those declared in the
+// configuration.
 QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
   const std::shared_ptr<const Quotas> current = parts_.store->quotas();
   Quotas quotas = current != nullptr ? *current : Quotas();
@@ -55,7 +59,8 @@ QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
   }
   if (plan.conflict_error.ok() || plan.removed.empty()) return plan;
   // A declared quota is blocked by a conflict. Keep the quotas that are no longer declared, because
-  // the blocked quota may be meant to replace them.
+  // the blocked quota may be meant to replace them. Then set only the quotas that fit without those
+  // removals.
   plan.removed.clear();
   std::erase_if(plan.set, [&current](const Quota& quota) {
     return !CheckRoomForQuota(*current, quota.prefix).ok();

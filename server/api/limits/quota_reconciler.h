@@ -29,7 +29,8 @@ class QuotaReconciler {
   };
   QuotaReconciler(const Parts& parts, std::vector<Quota> declared);
 
-  void Declare(std::vector<Quota> declared);  // The quotas must be valid and not overlap.
+  // Replaces the declared quotas, which must be valid and must not overlap.
+  void Declare(std::vector<Quota> declared);
   // Explains why a declared quota is not in effect, without revealing its prefix. Returns an
   // empty string if all declared quotas are in effect.
   std::string warning() const;
@@ -50,7 +51,7 @@ class QuotaReconciler {
   mutable Mutex mutex_;
   std::vector<Quota> declared_ ABSL_GUARDED_BY(mutex_);  // Sorted by prefix.
   LogLimit warnings_ = {.interval = absl::Minutes(10)};  // Only Tick uses it.
-  std::atomic<bool> measuring_ = false;                  // Stays set during the pause afterwards.
+  std::atomic<bool> measuring_ = false;  // True during a measurement and the pause that follows it.
   std::atomic<bool> stopped_ = false;
   const std::unique_ptr<Loop> loop_ = parts_.runtime->NewSequence("quotas");
 };

@@ -9,7 +9,8 @@ void QuotaReporter::CountIfRejected(const absl::Status& error) {
   const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
   if (!prefix) return;
   const MutexLock lock(mutex_);
-  if (refusals_.size() > 2 * kQuotasMax) refusals_.clear();  // Most belong to removed quotas.
+  // With this many entries, most belong to quotas that no longer exist, so start over.
+  if (refusals_.size() > 2 * kQuotasMax) refusals_.clear();
   ++refusals_[*prefix];
 }
 

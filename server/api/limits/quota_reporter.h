@@ -23,7 +23,8 @@ class QuotaReporter {
  private:
   const KvStore* const store_;
   mutable Mutex mutex_;
-  std::map<std::string, int64_t> refusals_ ABSL_GUARDED_BY(mutex_);  // By prefix.
+  // The number of rejected writes for each quota prefix.
+  std::map<std::string, int64_t> refusals_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::api

@@ -37,11 +37,12 @@ struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
   const Request request;
   Task task;
   HeldMemory held{request.memory};
-  bool known_long;  // Known to be long or large, so it never goes to the backlog again.
-  size_t bytes;     // The memory that the read holds, or waits for.
+  // Whether the read is known to be slow or large. Such a read is never restarted.
+  bool known_long;
+  size_t bytes;  // The memory that the read holds, or waits for.
   bool paused = false;
   bool stopped = false;  // If set, ShouldContinue returns false.
-  int checks = 0;        // The calls of ShouldContinue.
+  int checks = 0;        // How often the read has called ShouldContinue.
   absl::Duration slice_began;
   std::condition_variable wake;
 };
@@ -100,8 +101,10 @@ bool ReadScheduler::Execute(Read& read) {
   read.task(read.request.client_waits() ? &should_continue : nullptr, [&](size_t response_bytes) {
     if (Phases* phases = read.request.phases)
       phases->read_ms += Millis(parts_.runtime->Uptime() - began);
-    read.held.Resize(0);  // The transport counts the response.
+    read.held.Resize(0);  // From here on, the transport charges the response to the budget.
     if (!read.stopped) read.bytes = response_bytes;
+    // Discard the result if the scheduler interrupted the read or has no memory for the response. A
+    // read that is known to be long never restarts, so it always responds.
     answers = read.known_long || (!read.stopped && read.held.MayRespond(read.bytes));
     return answers;
   });
@@ -126,6 +129,7 @@ void ReadScheduler::RunLongRead(ReadPtr read) {
   if (!answered) Enqueue(std::move(read));
 }
 
+// Implements ShouldContinue. Blocks while the read is paused.
 bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   if (read.stopped || !read.request.client_waits()) return false;
   if (read.request.kind == Kind::kPoint) return true;
@@ -142,8 +146,8 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   }
   const MutexLock lock(mutex_);
   if (!read.known_long) {
-    // A read that declares itself long at its first check loses no work by restarting, so move it
-    // to the backlog if other reads are waiting.
+    // A read that calls Hold(kLongReadBytes) as its first check announces that it will be long. It
+    // loses no work by restarting, so move it to the backlog if other reads are waiting.
     const bool others_wait = !ready_.empty() || !backlog_.empty();
     const bool yields = is_first_check && read.bytes == kLongReadBytes && others_wait;
     read.stopped = yields || !MayBegin(read);
@@ -154,7 +158,8 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
     Grow(read);
     return true;
   }
-  // Queue the read as a separate connection, so that it doesn't block its connection's short reads.
+  // Pause the read. Queue it as if it came from a separate connection, so that it doesn't block the
+  // short reads of its real connection.
   read.paused = true;
   if (!stopped_) ready_.Push({read.shared_from_this(), {read.request.connection.client, &read}});
   --running_;
@@ -210,8 +215,9 @@ std::optional<ReadScheduler::ReadPtr> ReadScheduler::TakeNext() {
   return std::nullopt;
 }
 
-// Whether there is a slot for the read and memory for its response. A client that has no slot yet
-// may exceed the shared slots, so that it doesn't have to wait for other clients' reads to finish.
+// Whether the read can start running as a long read, which takes a slot and memory for its
+// response. A client that holds no slot gets a higher slot limit, so that it doesn't have to wait
+// for other clients' reads to finish.
 bool ReadScheduler::MayBegin(const Read& read) const {
   const ConnectionId own = read.request.connection;
   size_t client_slots = 0;

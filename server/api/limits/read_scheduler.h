@@ -68,8 +68,9 @@ struct ShouldContinue {
 // Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
  public:
-  // The threads that `long_pool` needs per running read: four for the slots that all clients share,
-  // seven for clients that have no slot yet, and one for a short read.
+  // The threads that `long_pool` needs for each of the `running_max` reads. A paused read keeps its
+  // thread, so there are four for the slots that any client may take, seven for the slots reserved
+  // for clients that hold none, and one for a short read.
   static constexpr int kThreadsPerRunningRead = 12;
   static constexpr size_t kLongReadBytes = size_t{1} << 20;
 
@@ -77,7 +78,7 @@ class ReadScheduler {
     Runtime* runtime = nullptr;
     Executor* point_pool = nullptr;  // The pool may be shared with other work.
     Executor* long_pool = nullptr;   // It needs kThreadsPerRunningRead * running_max threads.
-    size_t running_max = 1;          // Reads that run on `long_pool` at the same time.
+    size_t running_max = 1;          // The maximum number of unpaused reads on `long_pool`.
   };
   explicit ReadScheduler(Parts parts) : parts_(parts) {}
 
@@ -88,16 +89,17 @@ class ReadScheduler {
     ClientWaits client_waits;
     Phases* phases = nullptr;  // If set, receives the read's duration, including pauses.
     std::weak_ptr<CallMemory> memory = {};
-    // If set, the read starts in the backlog, waits until this many bytes fit, and runs only once.
+    // The size of the response, if known in advance. The read then waits in the backlog until the
+    // memory budget has room for it, and is never restarted.
     std::optional<size_t> known_bytes = std::nullopt;
   };
   static Request Long(const Call& call) {
     return {Kind::kLong, call.connection, call.client_waits, call.phases, call.memory};
   }
 
-  // Calls `read(const ShouldContinue&)` on a reading thread, and passes its Status or StatusOr to
-  // `done`. It may call `read` twice, and then drops the first result. Passes an error instead if
-  // the client has left or the scheduler has stopped.
+  // Calls `read(const ShouldContinue&)` on a pool thread, and passes its Status or StatusOr to
+  // `done`. If the read is restarted, `read` runs twice and the first result is dropped. `done`
+  // gets an error instead if the client has left or the scheduler has stopped.
   template <typename Function,
             typename Result = std::invoke_result_t<Function&, const ShouldContinue&>>
   void Run(Request request, Function read, typename Completion<Result>::Done done) {
@@ -160,7 +162,7 @@ class ReadScheduler {
   bool backlog_is_next_ ABSL_GUARDED_BY(mutex_) = false;
   bool poll_posted_ ABSL_GUARDED_BY(mutex_) = false;  // A timer will call Dispatch.
   size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
-  std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that run or pause.
+  std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that are running or paused.
   // Under memory pressure, only this read may grow. Otherwise several reads could fill the budget
   // before any of them has a complete response to send.
   const Read* growing_read_ ABSL_GUARDED_BY(mutex_) = nullptr;

@@ -24,26 +24,28 @@ constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
 // The cluster version of 0.3.0, the last release that also raised the NOSPACE alarm for full disks.
 constexpr uint32_t kDiskAlarmVersion = 3;
-// How long a 0.3.0 member might still raise that alarm after this member has seen that the disks
-// have room again.
+// How long a 0.3.0 member might keep raising NOSPACE alarms for a full disk after this member has
+// seen that there is room again.
 constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kPutCostMin = 256;
 // Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
 constexpr uint64_t kEagerReclaimDivisor = 3;
-// Each value is written three times: to the log, to the log's files, and to the state's files.
+// Each value is written three times: to the Raft log's WAL, to the Raft log's data files, and to
+// the state machine's data files.
 constexpr int64_t kDiskCopiesPerValue = 3;
-// The minimum space to keep free on a nearly full disk while another voter is down (rule 3).
+// The minimum space to keep free on a nearly full disk while another voter is down (rule 3 in
+// space_guard.h).
 constexpr uint64_t kReserveBytesMin = uint64_t{8} << 20;
 // The disk space assumed for a voter that has not reported any since this member started.
 constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
 
-// Whether `data` is at least 90% of `limit`, in which case a large write might have exceeded the
-// limit.
+// Whether `data` is at least 90% of `limit`, which is close enough that a large write may have hit
+// the limit.
 bool IsNearLimit(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
-// Returns the largest value that at least `count` disks reach; `value` selects the quantity to
-// compare. If there are fewer disks, returns the smallest value.
+// Returns the `count`-th largest `value` among the disks, which is the most that `count` of them
+// all reach. If there are fewer than `count` disks, returns the smallest value.
 int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   count = std::min(count, std::ssize(disks));
   if (count <= 0) return kUnlimited;
@@ -51,8 +53,8 @@ int64_t ReachedBy(ptrdiff_t count, std::vector<DiskSpace> disks, auto value) {
   return static_cast<int64_t>(std::invoke(value, disks.begin()[count - 1]));
 }
 
-// Returns the maximum data size at which `count` disks still satisfy rule 2. The spare space is
-// divided into `shares` equal parts, of which this member may use one.
+// Returns the maximum data size at which `count` disks still have room (rule 2 in space_guard.h).
+// The spare space is divided into `shares` equal parts, of which this member may use one.
 int64_t LimitOf(ptrdiff_t count, const std::vector<DiskSpace>& disks, int64_t data,
                 int64_t shares) {
   return std::min(ReachedBy(count, disks, &DiskSpace::data_limit),
@@ -161,13 +163,14 @@ void SpaceGuard::Measure() {
   const int64_t limit = std::min(QuotaBytes(), std::max(capacity, disk_limit_.load()));
   limit_ = limit == kUnlimited ? 0 : limit;
   if (IsAtDiskLimit()) return;
+  // There is room, so forget the last rejected write.
   const bool was_rejecting = rejected_bytes_.exchange(0) != 0;
   if (was_rejecting && MayLog(resumed_log_limit_))
     spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
 }
 
-// Returns the maximum data size that rule 3 allows, or 0 if the rule doesn't apply. `needed` is the
-// number of voters that must have room.
+// Returns the maximum data size while nearly full voters stand in for the `absent` ones (rule 3 in
+// space_guard.h), or 0 if that doesn't apply. `needed` is the number of voters that must have room.
 int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
                                      const std::vector<MemberId>& absent, int64_t shares) {
   std::vector<DiskSpace> all;
@@ -176,7 +179,8 @@ int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberI
   for (const MemberId id : present) {
     VoterDisk& disk = voter_disks_.at(id);
     all.push_back(disk.space);
-    // The reserve must not shrink along with the free space, or a long outage would fill the disk.
+    // Reserve three quarters of the free space. The reserve must not shrink along with the free
+    // space, or a long outage would fill the disk.
     const uint64_t free = disk.space.free;
     disk.reserve = absent.empty() ? 0 : std::max({disk.reserve, free - free / 4, kReserveBytesMin});
     usable.push_back({.free = free - std::min(free, disk.reserve)});
@@ -186,7 +190,8 @@ int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberI
   return std::min(LimitOf(needed, all, DataBytes(), shares), DataBytes() + room / shares);
 }
 
-// Whether a write of `bytes` triggers rule 1. Writes in flight don't count, because they may fail.
+// Whether a write of `bytes` would reach this voter's quota, which calls for the NOSPACE alarm.
+// Writes in flight don't count, because they may fail.
 bool SpaceGuard::NeedsAlarm(int64_t bytes) const {
   return DataBytes() + bytes >= QuotaBytes() &&
          parts_.store->members().IsVoter(parts_.replica->id());
@@ -271,18 +276,20 @@ void SpaceGuard::UpdateAlarm() {
 void SpaceGuard::ClearDiskAlarms() {
   const KvStore& store = *parts_.store;
   const absl::Duration now = parts_.runtime->Uptime();
-  // Test for equality, because a new cluster also has a lower version until it has applied its
-  // first entries.
+  // Test for equality rather than <=, because a new cluster without any 0.3.0 members also has a
+  // low version until it has applied its first entries.
   const bool may_have_old_members = store.cluster_version() == kDiskAlarmVersion;
   if (may_have_old_members && IsNearLimit(DataBytes(), disk_capacity_)) {
     disks_full_at_ = now;
     return;  // A 0.3.0 member would raise its alarm again at once.
   }
   if (parts_.replica->leader() == 0 || store.applied().index < last_index_at_start_) return;
+  // Clear alarms once after startup (again if the proposal fails), and for kDiskAlarmDelay after
+  // the disks were last full.
   const bool check_pending = may_have_disk_alarms_->exchange(false);
   const bool just_started = check_pending && (may_have_old_members ||
                                               store.cluster_version_at_open() == kDiskAlarmVersion);
-  // The disks may have been full until just now, and 0.3.0 members may not have noticed the change.
+  // The disks may have been full until this start, so 0.3.0 members may yet raise the alarm.
   if (just_started && may_have_old_members) disks_full_at_ = now;
   if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
   const raft::Members members = store.members();

@@ -57,7 +57,8 @@ class SpaceGuard {
 
   // Whether the member has space for a write whose QuotaCost is `bytes`. A cost of 0 always fits.
   bool HasRoom(int64_t bytes) const;
-  // Whether this member is a standby whose own quota rejects all puts, while the voters have room.
+  // Whether this member is a standby that has reached its own quota while no NOSPACE alarm is
+  // raised, so that the voters still accept writes.
   bool IsFullStandby() const;
   // Whether the disks lack room (rule 2) for even a minimal write, or for the last rejected write.
   bool IsAtDiskLimit() const;
@@ -67,16 +68,17 @@ class SpaceGuard {
   // The quota takes effect at the next Measure. 0 or less means no quota.
   void SetQuota(int64_t bytes) { quota_bytes_ = bytes; }
 
-  // Logs why a write of `bytes` has no room, and passes etcd's error to `done`. Like etcd, it first
-  // raises this member's alarm if rule 1 applies.
+  // Logs why there is no room for a write of `bytes`, and passes etcd's "database space exceeded"
+  // error to `done`. Like etcd, it first raises this member's alarm if the quota is reached.
   using OnRejected = absl::AnyInvocable<void(absl::Status) &&>;
   void RejectWrite(int64_t bytes, absl::Duration timeout, OnRejected done);
-  // Raises this member's NOSPACE alarm if rule 1 applies. Also clears obsolete alarms: its own if
-  // it has no quota, those of removed members, and those that 0.3.0 raised for full disks. Call it
-  // from one thread, and often, because other members keep writing until the alarm is raised.
+  // Raises this member's NOSPACE alarm if the data has reached its quota. Also clears obsolete
+  // alarms: its own if it has no quota, those of removed members, and those that 0.3.0 raised for
+  // full disks. Call it from one thread, and often, because other members keep writing until the
+  // alarm is raised.
   void UpdateAlarm();
-  // Measures the disk, and begins to clean up files if that is worthwhile. Call it about once a
-  // second, always from the same thread.
+  // Measures the disk, and starts reclaiming the space of deleted data if that is worthwhile. Call
+  // it about once a second, always from the same thread.
   void Measure();
 
  private:
@@ -96,8 +98,9 @@ class SpaceGuard {
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;      // The size limit from rules 2 and 3.
-  std::atomic<int64_t> disk_capacity_ = 0;   // The 40% limit of a quorum of the disks.
+  std::atomic<int64_t> disk_limit_ = 0;  // The size limit from rules 2 and 3.
+  // The largest data size that stays within 40% of the disk on a quorum of the voters.
+  std::atomic<int64_t> disk_capacity_ = 0;
   std::atomic<int64_t> rejected_bytes_ = 0;  // Size of the last rejected write, until it fits.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
@@ -110,12 +113,12 @@ class SpaceGuard {
   // True while UpdateAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 
-  // The state of ClearDiskAlarms.
+  // The next three fields are used only by ClearDiskAlarms.
   const Index last_index_at_start_;
   const std::shared_ptr<std::atomic<bool>> may_have_disk_alarms_;
   absl::Duration disks_full_at_ = -absl::InfiniteDuration();
 
-  Mutex mutex_;  // MayLog holds it while it uses one of these limits.
+  Mutex mutex_;  // Guards the log rate limiters below, which are used only through MayLog.
   LogLimit alarm_log_limit_{.burst = 3};
   LogLimit rejection_log_limit_;
   LogLimit resumed_log_limit_;

@@ -30,6 +30,7 @@ void Throttle::Dispatch() {
     Waiting work;
     {
       const MutexLock lock(mutex_);
+      // If another call is already in this loop, it will start the work.
       if (first && dispatching_) return;
       dispatching_ = !queue_.empty() &&
                      (running_cost_ == 0 || running_cost_ + queue_.front().cost <= kCostMax);

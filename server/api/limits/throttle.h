@@ -26,7 +26,7 @@ class Throttle {
 
   // Destroying the last copy of a ticket releases its cost, so that waiting work can begin.
   using Ticket = std::shared_ptr<void>;
-  // Called once, from any thread. A null ticket means that the client no longer waits.
+  // Called once, from any thread. The ticket is null if the client has left.
   using Begin = absl::AnyInvocable<void(Ticket) &&>;
 
   // Calls `begin` when the work may begin, possibly at once. The `cost` of a command is the bytes

@@ -19,8 +19,8 @@
 
 namespace kv::api {
 
-// A parsed request together with its encoding, which a write proposes to Raft. Padding has been
-// removed from the encoding (see wire.h).
+// A parsed request together with its serialized bytes, which a write can propose to Raft without
+// serializing it again. Padding, such as unknown fields, has been removed (see wire.h).
 template <typename Message>
 struct Received {
   Message message;
@@ -54,7 +54,8 @@ class Writer {
   virtual ~Writer() = default;
   virtual void Write(Response response, absl::AnyInvocable<void(bool) &&> on_written) = 0;
   virtual void Finish(absl::Status status) = 0;
-  // Calls `gone` if the client leaves before Finish. Streams that rarely write need this.
+  // Calls `gone` if the client leaves before Finish. Without this, a stream would notice only at
+  // its next Write.
   virtual void OnCancel(absl::AnyInvocable<void() &&> gone) = 0;
 };
 

@@ -40,7 +40,8 @@ std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
       pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
 }
 
-// Builds the parse error. Only the field name is copied from `error`, which may quote a password.
+// Builds the error for a request that can't be parsed. It copies only the field name from the
+// parser's `error`, because the rest may quote a password.
 absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   const size_t end = error.find(": invalid value ");
   const std::string_view field = error.substr(0, end);
@@ -72,12 +73,14 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   // etcd accepts the line breaks that base64(1) inserts, so retry without them. They aren't removed
   // before the first attempt because a password may contain line breaks.
   const size_t size = json.size();
+  // The first pair leaves an escaped backslash as it is, so that it can't start a \n or \r.
   absl::StrReplaceAll({{R"(\\)", R"(\\)"}, {R"(\n)", ""}, {R"(\r)", ""}}, &json);
   if (json.size() < size) return RequestFromJson(method, std::move(json));
   return InvalidJson(*method.input_type(), std::string(status.message()));
 }
 
-// Parses `bytes` before printing, because services concatenate encoded fragments that need merging.
+// Parses `bytes` into a message instead of converting them directly. A service may build a response
+// by concatenating encoded fragments, and only the parser merges those.
 Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) {
   const auto message = NewMessage(method.output_type());
   pb::util::JsonPrintOptions options;
@@ -94,7 +97,7 @@ Converted ResponseToJson(const pb::MethodDescriptor& method, std::string bytes) 
   return json;
 }
 
-// Whether the method modifies keys. No other write can have a large response.
+// Whether the method modifies keys. These are the only writes that can have a large response.
 bool WritesKeys(const pb::MethodDescriptor& method) {
   return method.name() == "Put" || method.name() == "DeleteRange" || method.name() == "Txn";
 }
@@ -127,7 +130,8 @@ class JsonGateway::FairPool {
     for (Waiting& next : TakeNext()) std::move(next.task)();
   }
 
-  // Returns the next task to run, preceded by any abandoned tasks that a scan has found.
+  // Returns the next task to run, preceded by any tasks that a scan found to have lost their
+  // client. Running those just fails them, which is cheap.
   std::vector<Waiting> TakeNext() {
     const MutexLock lock(mutex_);
     std::vector<Waiting> tasks;
@@ -234,8 +238,10 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
     if (!finished_) std::exchange(next_, nullptr)(std::move(request));
   }
 
+  // Converts the service's response to JSON and sends it to the client.
   void Forward(ResponsePart outgoing) {
     if (outgoing.status) next_ = nullptr;
+    // Hold back the final status, so that it doesn't overtake the message being converted.
     if (!outgoing.message && converting_) {
       late_status_ = std::move(outgoing.status);
       return;
@@ -315,6 +321,7 @@ void JsonGateway::AddTo(RpcMethods& methods) {
                    .timeout = found->second.timeout,
                    .translate = found->second.translate});
   }
+  // Add a fallback for all other paths under /v3/. It fails as early as the authentication step.
   const auto not_found = [](const std::shared_ptr<RpcCall>& call, const std::string&) {
     call->Send(OnlyStatus(absl::NotFoundError("Not Found")));
   };

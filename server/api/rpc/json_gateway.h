@@ -27,7 +27,7 @@ class JsonGateway {
 
   FairPool& PoolFor(size_t message_bytes) const;
 
-  const size_t response_bytes_max_;  // The limit applies to the protobuf encoding.
+  const size_t response_bytes_max_;  // The limit on a response, measured as protobuf, not JSON.
   // Small, medium and large messages have separate pools, so large ones don't delay small ones.
   const std::array<std::unique_ptr<FairPool>, 3> pools_;
 };

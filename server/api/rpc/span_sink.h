@@ -12,7 +12,8 @@
 
 namespace kv::api {
 
-// What the spans of a finished request record. It never contains a value or a password.
+// The data that goes into the spans of a finished request. It never includes the value of a key or
+// a password.
 struct SampledRequest {
   TraceParent parent;
   std::string method;   // For example etcdserverpb.KV/Put.

@@ -17,8 +17,8 @@ absl::Status NotAMessageError(std::string_view bytes) {
       bytes.size());
 }
 
-// Unlike DiscardUnknownFields, this allocates nothing, so it is cheap enough to run on every
-// request.
+// Searches the message and its submessages. Unlike DiscardUnknownFields, this allocates nothing, so
+// it is cheap enough to run on every request.
 bool HasUnknownFields(const google::protobuf::Message& message) {
   const google::protobuf::Reflection& reflection = *message.GetReflection();
   if (!reflection.GetUnknownFields(message).empty()) return true;
@@ -40,6 +40,7 @@ bool HasUnknownFields(const google::protobuf::Message& message) {
 
 absl::Status DecodeBounded(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message) {
+  // Every field takes at least one byte, so a short request can't have too many.
   if (bytes.size() <= call.fields_max) return Decode(bytes, message);
   const auto fields = CountFields(bytes, *message->GetDescriptor(), call.fields_max);
   if (!fields) return NotAMessageError(bytes);
@@ -54,8 +55,8 @@ absl::Status DecodeBounded(const Call& call, const std::string& bytes,
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message) {
   RETURN_IF_ERROR(DecodeBounded(call, bytes, message));
-  // Drop unknown fields, because they could end up in the log and take eight times the memory that
-  // the budget accounts for.
+  // Drop unknown fields. They could end up in the Raft log, and once parsed they take eight times
+  // the memory that the client's budget was charged.
   if (HasUnknownFields(*message)) message->DiscardUnknownFields();
   return absl::OkStatus();
 }
@@ -65,7 +66,8 @@ absl::Status DecodeAndTrimRequest(const Call& call, std::string& bytes,
   RETURN_IF_ERROR(DecodeBounded(call, bytes, message));
   if (HasUnknownFields(*message) || message->ByteSizeLong() != bytes.size()) {
     message->DiscardUnknownFields();
-    message->SerializeAsString().swap(bytes);  // An assignment could keep the large buffer.
+    // Swap, because an assignment could keep the old, larger buffer.
+    message->SerializeAsString().swap(bytes);
   }
   return absl::OkStatus();
 }

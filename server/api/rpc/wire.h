@@ -18,7 +18,8 @@ absl::Status Decode(const std::string& bytes, google::protobuf::Message* message
 absl::Status DecodeRequest(const Call& call, const std::string& bytes,
                            google::protobuf::Message* message);
 // Like DecodeRequest, but also removes padding from `bytes`: unknown fields, duplicate fields and
-// overlong numbers. Padding would fill the log and the backup, and no quota counts it.
+// varints that are longer than necessary. Padding would fill the log and the backup, and no quota
+// counts it.
 absl::Status DecodeAndTrimRequest(const Call& call, std::string& bytes,
                                   google::protobuf::Message* message);
 // This overload keeps the encoded bytes, for a service function that needs them.

@@ -192,8 +192,8 @@ void ServiceSet::Refresh() {
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }
 
-// Updates the NOSPACE alarm, watch permissions and gRPC health. If the leader is lost, it also ends
-// the calls that require one. Runs on the services loop.
+// Updates the NOSPACE alarm, watch permissions and gRPC health. If this member has lost its leader,
+// also ends the waiting calls that require a leader. Runs on the services loop.
 void ServiceSet::SyncWithReplica() {
   space_.UpdateAlarm();
   if (auto users = parts_.store->users(); users != users_) {

@@ -62,7 +62,7 @@ class ServiceSet {
   const Options options_;
   const Services::Parts parts_;
   const Environment environment_;
-  // The pool for point reads. It also reads history for watchers, and serves probes.
+  // The pool for single-key reads. It also reads history for watchers, and serves health probes.
   const std::unique_ptr<Executor> point_pool_;
   const std::unique_ptr<Executor> long_pool_;
   ReadScheduler reads_;

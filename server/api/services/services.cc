@@ -21,16 +21,18 @@ namespace {
 
 // The timeout of a health probe's linearizable read. It is shorter than a prober's usual timeout.
 constexpr absl::Duration kProbeReadTimeout = absl::Seconds(3);
-// The timeout of the raft_loop probe's read. A timeout error also proves that the loop runs.
+// The timeout of the raft_loop probe's read. It can be short, because the probe passes even if the
+// read times out: the error shows that the loop is running.
 constexpr absl::Duration kProbeLoopTimeout = absl::Milliseconds(100);
-// How long a shutdown waits for the peers to receive its notification.
+// How long a stopping member waits for its peers to learn that it is stopping.
 constexpr std::chrono::milliseconds kStopAnnouncementTimeout{250};
 constexpr Index kApplyLagMax = 5000;  // The maximum apply lag of a ready member, in entries.
 
-constexpr absl::Duration kClockSkewMax = absl::Seconds(1);  // As in etcd and KvdClockSkew.
+// A larger clock skew causes a warning. etcd and the KvdClockSkew alert use the same threshold.
+constexpr absl::Duration kClockSkewMax = absl::Seconds(1);
 
-// The transport accepts messages larger than request_bytes_max by this much, so that clients get
-// etcd's error instead of the transport's.
+// The transport accepts messages that exceed request_bytes_max by this much, so that a slightly
+// oversized request gets etcd's "request is too large" error instead of a transport error.
 constexpr size_t kReceiveOverhead = size_t{512} << 10;
 
 HttpOptions ClientPortOptions(const Options& options) {
@@ -56,8 +58,8 @@ std::string DescribeClockSkew(absl::Duration skew, bool has_cluster_time) {
                        : "another member's, and no majority says which is right");
 }
 
-// Reduces /livez and /readyz to etcd's checks. Manifests written for etcd, such as kubeadm's,
-// restart a member that fails them, and a restart doesn't help a member that is merely slow.
+// Removes the /livez and /readyz checks that etcd doesn't have. Manifests written for etcd, such as
+// kubeadm's, restart a member that fails a probe, which doesn't help if it is merely slow.
 void KeepEtcdChecks(Probes::Set& set) {
   std::erase_if(set, [](const auto& entry) {
     const auto& [kind, probe] = entry;
@@ -77,8 +79,8 @@ class Services::Running {
         memory_guard_(parts.backend),
         services_(options, parts_,
                   {.each_second = [this] { EachSecond(); },
-                   // Effectively unlimited, because watchers exhaust the client memory budget
-                   // first.
+                   // The hub never reaches this limit, because watchers are also charged to the
+                   // client memory budget, which has the same size.
                    .watch = {.watcher_bytes_max = options.http.memory_bytes_max}}) {}
   ~Running() { Stop(absl::ZeroDuration()); }
 
@@ -126,8 +128,8 @@ class Services::Running {
     return parts;
   }
 
-  // Fails if this member is too slow to keep up. gRPC health ignores this check, because a client
-  // with one endpoint would stop sending requests.
+  // Fails if this member is too slow to keep up with the cluster. The gRPC health service doesn't
+  // use this check, because a client with only this endpoint would then stop sending requests.
   absl::Status CheckKeepsUp() const {
     const auto health_stats = parts_.replica->Status().health_stats;
     if (health_stats == nullptr || health_stats->falls_behind.empty()) return absl::OkStatus();
@@ -136,6 +138,7 @@ class Services::Running {
     return absl::UnavailableError(health_stats->falls_behind);
   }
 
+  // Measures the memory usage, and asks clients to move if this member is slow or has no leader.
   void EachSecond() {
     memory_guard_.Measure();
     const absl::Status keeps_up = CheckKeepsUp();
@@ -188,7 +191,8 @@ class Services::Running {
     if (!snapshot.empty()) status.add_warnings(snapshot);
   }
 
-  // Metrics and diagnostics are unauthenticated, so they hide prefixes if authentication is in use.
+  // Whether metrics and diagnostics may show the key prefixes of quotas. Anybody can read those, so
+  // by default the prefixes are hidden if authentication is in use.
   bool HasPublicPrefixes() const {
     return options_.public_quota_prefixes ||
            !(parts_.store->users()->enabled || context_.auth_required() ||
@@ -268,7 +272,8 @@ class Services::Running {
       RETURN_IF_ERROR(context_.CheckStateUsable());
       return no_alarm(etcdserverpb::CORRUPT, "alarm activated: CORRUPT")();
     });
-    // kHealthSerializable ignores corruption: it is a liveness probe, and a restart won't help.
+    // Only kHealth checks whether this member's own state is damaged. kHealthSerializable is used
+    // as a liveness probe, and a restart wouldn't repair the damage.
     add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckStateUsable(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
       add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
@@ -305,8 +310,8 @@ class Services::Running {
     return Unavailable("{} committed entries are not applied yet, limit {}", lag, kApplyLagMax);
   }
 
-  // A standby that has reached its quota is not ready. It raises no alarm, so it would reject
-  // writes that all other members accept.
+  // Fails if this member is a standby (a learner that serves clients) and has reached its quota.
+  // Standbys don't raise NOSPACE, so it would reject writes that all other members accept.
   absl::Status CheckStandbyHasRoom() {
     if (!services_.space().IsFullStandby()) return absl::OkStatus();
     return absl::UnavailableError("the data has reached this standby's --quota-backend-bytes");
@@ -326,7 +331,8 @@ class Services::Running {
   }
 
   void ReadLocally(Probe::Done done) {
-    // Bypass the ReadScheduler, where the probe would wait for the reads of all clients.
+    // Run directly on the thread pool. In the ReadScheduler, the probe would queue behind client
+    // reads.
     context_.After(absl::ZeroDuration(),
                    [this, done = std::move(done)]() mutable { std::move(done)(ReadOneKey()); });
   }

@@ -55,7 +55,7 @@ using EtcdExporter = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSo
     rocksdb::Env* env, const View& view, const std::string& scratch, const OnProgress& progress)>;
 
 struct Options {
-  // The client port. Services::Start sets the fields that follow from the options below.
+  // The client port's options. Services::Start derives some of them from the fields below.
   HttpOptions http = {};
   bool json_gateway = true;  // --enable-grpc-gateway
   bool console = true;       // --console
@@ -75,9 +75,10 @@ struct Options {
   absl::Duration watch_progress_interval = absl::Minutes(10);
   // The size limit of one response. It is at most half of http.memory_bytes_max.
   size_t range_bytes_max = size_t{256} << 20;
-  // Memory that each member may need to apply one deletion of many keys.
+  // The most memory that a member may use to apply a single deletion of many keys.
   size_t deletion_bytes_max = size_t{1} << 30;
-  // Like deletion_bytes_max, for root's large deletions (admission.h). Capped by available memory.
+  // The higher limit that applies to deletions by root (admission.h). A member's available memory
+  // can lower it.
   uint64_t large_deletion_bytes_max = uint64_t{8} << 30;
   SnapshotFormat snapshot_format = SnapshotFormat::kKvd;  // --snapshot-format
   EtcdExporter export_to_etcd = {};                       // Required for SnapshotFormat::kEtcd.
@@ -107,13 +108,15 @@ class Services {
     ActivityRecorder* activity = nullptr;
     ClusterMonitor* monitor = nullptr;  // May be null for a ServiceSet without a client port.
     AdminHandlers admin = {};
-    // These two token verifiers are null unless Options::auth enables them.
+    // Each of these two token verifiers is set only if Options::auth enables it.
     const auth::JwtKeys* jwt = nullptr;
     auth::ServiceAccounts* service_accounts = nullptr;
     auth::Sources sources = {};
-    Network* network = nullptr;                     // For the UserReconciler's peer queries.
-    SpanSink* spans = nullptr;                      // Null if distributed tracing is off.
-    std::function<bool(Index)> journal_keeps = {};  // Optional. See backup::Journal::Keeps.
+    Network* network = nullptr;  // For the UserReconciler's peer queries.
+    SpanSink* spans = nullptr;   // Null if distributed tracing is off.
+    // Whether the continuous backup's local journal still holds an entry at or below this index
+    // (backup::Journal::Keeps). Optional.
+    std::function<bool(Index)> journal_keeps = {};
   };
   Services(const Options& options, const Parts& parts);
   ~Services();  // Calls Stop with no grace period.

@@ -36,8 +36,8 @@ WaitingPort::~WaitingPort() { Stop(); }
 
 void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Status) &&> done) {
   constexpr std::string_view kScheme = "Basic ";
-  // Ask for the root password if there is no token or a ServiceAccount token. This process can't
-  // verify ServiceAccount tokens, so telling the client to get a new token wouldn't help.
+  // Ask for the root password if the client sent no token, or sent a ServiceAccount token. This
+  // process can't verify the latter, so telling the client to get a new one wouldn't help.
   if (call.token.empty() ||
       auth::NamesServiceAccount(auth::PeekClaims(call.token).value_or(auth::Claims()))) {
     return std::move(done)(absl::UnauthenticatedError(
@@ -47,7 +47,8 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   std::string credentials;
   if (!call.token.starts_with(kScheme) ||
       !absl::Base64Unescape(call.token.substr(kScheme.size()), &credentials)) {
-    return std::move(done)(ToStatus(Error::kInvalidAuthToken));  // Clients then log in again.
+    // Reject a token from a member as invalid, which makes the client log in again.
+    return std::move(done)(ToStatus(Error::kInvalidAuthToken));
   }
   const std::pair<std::string, std::string> given =
       absl::StrSplit(credentials, absl::MaxSplits(':', 1));
@@ -58,6 +59,8 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   }
   auto hashed = [this, call, given, root = *root,
                  done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
+    // Unauthenticated means that the password didn't match. Other errors mean that it wasn't
+    // checked.
     if (!hash.ok() && !absl::IsUnauthenticated(hash.status()))
       return std::move(done)(hash.status());
     const bool is_root = given.first == kRoot;
@@ -84,7 +87,8 @@ RpcMethod WaitingPort::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod 
         call->call().principal.user = kRoot;
         return start(call, std::move(message));
       }
-      // Log only a missing password here, because CheckRoot has already logged a wrong one.
+      // Log only missing or malformed credentials here. CheckRoot has already logged a wrong
+      // password.
       if (absl::IsUnauthenticated(status)) audit_.Rejected(call->call(), rule, status);
       RejectCall(*call, metrics, std::move(status));
     };
@@ -106,6 +110,7 @@ absl::Status WaitingPort::Start(const HttpOptions& port) {
         OnlyStatus(kTryAnotherMemberTag.AddTo(Unavailable("{}{}", kNoMemberHere, reason_()))));
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = reject});
+  // kvd.v1.KV rejects its calls in the same way, but needs the error in its own format.
   const auto* native = kvd::v1::PutRequest::descriptor()->file()->FindServiceByName("KV");
   for (int i = 0; i < native->method_count(); ++i) {
     methods.emplace(fmt::format("/{}/{}", native->full_name(), native->method(i)->name()),

@@ -28,7 +28,8 @@ namespace kv::api {
 
 class WaitingPort {
  public:
-  // `reason` may be called from any thread. `runtime` and `metrics` must outlive the port.
+  // `reason` returns what the process is waiting for, and may be called from any thread. `runtime`
+  // and `metrics` must outlive the port.
   WaitingPort(Runtime* runtime, Metrics* metrics, AdminHandlers handlers,
               std::function<std::string()> reason, const auth::Settings& settings, AuditFile audit);
   ~WaitingPort();

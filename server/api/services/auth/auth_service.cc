@@ -22,7 +22,8 @@ namespace pb = etcdserverpb;
 using kvd::internal::Kind;
 
 constexpr absl::Duration kTokenMaintenanceInterval = absl::Milliseconds(250);
-// RecordTokens pauses this long per stored token, because each command rewrites all tokens.
+// After each command, RecordTokens pauses this long for every token in the store, because applying
+// the command rewrites all of them.
 constexpr absl::Duration kRecordPausePerToken = absl::Microseconds(2);
 constexpr absl::Duration kRootPasswordPollInterval = absl::Milliseconds(500);
 
@@ -154,8 +155,9 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
       }));
 }
 
-// Makes a second attempt to catch up, because the member may just be busy, or may not have noticed
-// a quorum loss yet. About half of the client's timeout is left for trying another member.
+// Makes a second attempt to catch up with the leader before a login. The first may have failed only
+// because the member is busy, or hasn't noticed a quorum loss yet. The wait ends after about half
+// of the client's timeout, which leaves the client time to try another member.
 void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest request,
                                     LoggedIn done) {
   auto decide = [this, call, request = std::move(request),
@@ -216,6 +218,7 @@ void AuthService::IssueToken(const Principal& principal, bool has_quorum, Logged
   });
 }
 
+// Proposes the request as it is. This serves the methods that have no password to hash first.
 template <Kind kKind, typename Request>
 void AuthService::ProposeUnchanged(const Call& call, Request request, Changed done) {
   if (kKind == Kind::AUTH_DISABLE && parts_.context.auth_required()) {
@@ -270,7 +273,8 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
   passwords_.Hash(call, std::move(*request.mutable_password()), std::move(change));
 }
 
-// Only one change runs at a time, because each change rewrites all users and roles.
+// Proposes a change to the users or roles. Each change rewrites all of them, so its throttle cost
+// is high enough that only one runs at a time.
 void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
   absl::Status status = CheckEntryBytes(body.size(), parts_.options.request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));
@@ -335,9 +339,9 @@ void AuthService::RecordTokens() {
       if (!waiting_logins_.empty()) RecordTokens();
     });
   };
-  // The command drops tokens that have expired according to this member's clock. Without a leader,
-  // that clock might be the wall clock instead of cluster time, and might be wrong, so skip the
-  // command.
+  // Propose nothing while there is no leader. The command drops tokens that have expired by this
+  // member's clock, and without a leader that may be an incorrect wall clock instead of cluster
+  // time.
   if (parts_.replica.leader() == 0) return proposed({});
   std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.tokens.Now());
   if (!command) return proposed({});
@@ -363,8 +367,8 @@ void AuthService::SyncRootPassword() {
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
   if (!state->enabled) return SetRootPassword(*password, hash);
-  // A follower compares each pair of stored hash and password only once, because every mismatch
-  // costs a bcrypt hash.
+  // A follower skips the comparison if neither the stored hash nor the file has changed since the
+  // last one, because every mismatch costs a bcrypt hash.
   if (!parts_.replica.leading() && last_compared_ == hash + password->text) {
     return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   }
@@ -385,8 +389,8 @@ void AuthService::SyncRootPassword() {
   passwords_.Verify({}, kRoot, password->text, hash, OnLoop(handle_, compared));
 }
 
-// Unauthenticated clients can see this error, so it must not include a digest, which would allow
-// offline password guessing.
+// Unauthenticated clients can see this error, so it must not include a hash of the password, which
+// would allow offline guessing.
 absl::Status AuthService::CheckRootPasswordFile() const {
   if (!root_file_differs_) return absl::OkStatus();
   return absl::FailedPreconditionError(

@@ -89,7 +89,8 @@ class AuthService {
   bool recording_ = false;  // RecordTokens is waiting for its command, or pausing after it.
   std::vector<Loop::Task> waiting_logins_;  // Login responses waiting for RecordTokens.
   absl::Status root_file_error_;            // SyncRootPassword's last read error, to log it once.
-  std::string last_compared_;  // The stored hash and the file's password, as last compared.
+  // The stored hash and the file's password at the last comparison, concatenated.
+  std::string last_compared_;
 
   std::atomic<bool> root_file_differs_ = false;
 

@@ -22,8 +22,8 @@ using kvd::internal::UsersCheckResponse;
 
 constexpr char kUsersCheckCall[] = "users-check";
 constexpr absl::Duration kUsersFilePollInterval = absl::Seconds(1);
-// The maximum time for which the readiness probe waits for declared users, so that a bad file can't
-// block a rollout.
+// How long the readiness probe waits for the users in --auth-users-file to be created. The wait is
+// limited so that a bad file can't block a rollout.
 constexpr absl::Duration kUsersReadyTimeout = absl::Seconds(15);
 
 LocalIdentity IdentityOf(const Replica& replica) {
@@ -123,8 +123,8 @@ std::vector<std::string> UserReconciler::Warnings() const {
 
 void UserReconciler::Poll() {
   loop_->PostAfter(kUsersFilePollInterval, [this] { Poll(); });
-  // Read the state before the file. The file counts toward the quorum that approves a change, so it
-  // must not be older than the state.
+  // Read the replicated users before the file. This member's file counts toward the quorum that
+  // approves a change, and a file that is older than the state could revert a newer change.
   const std::shared_ptr<const Users> state = parts_.store.users();
   const auto file =
       std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
@@ -150,7 +150,8 @@ void UserReconciler::Poll() {
   });
 }
 
-// The response omits the digest, which would allow offline password guessing on an open peer port.
+// Tells the leader whether this member's users file has the same digest as the leader's. It doesn't
+// reveal its own digest, which would let anyone on an open peer port guess passwords offline.
 void UserReconciler::Serve(const std::string& request, absl::Duration,
                            PeerCompletion caller) const {
   const auto check = ParseForward<UsersCheckRequest>(request, IdentityOf(parts_.replica));
@@ -178,7 +179,9 @@ Task<> UserReconciler::Reconcile(std::shared_ptr<const Users> state,
       CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
                           co_await HashFor(user.name(), password->second.text, stored));
     } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
-      continue;  // Don't create a user without its password. Existing users keep their password.
+      // The password file is unusable, so don't create the user. An existing user would just keep
+      // its old password.
+      continue;
     }
     *wanted.add_users() = std::move(user);
   }
@@ -217,8 +220,9 @@ Task<bool> UserReconciler::QuorumHas(const std::string& digest) {
   co_return raft::IsQuorum(members, [&same](MemberId id) { return same.contains(id); });
 }
 
-// Returns `stored` if it matches the password, because a new hash would invalidate the user's
-// tokens and watches. Only one bcrypt job is queued at a time, so logins are barely delayed.
+// Returns a bcrypt hash of `password`. Reuses `stored` if it matches, because a new hash would
+// invalidate the user's tokens and watches. Queues only one bcrypt job at a time, so logins are
+// barely delayed.
 Task<std::string> UserReconciler::HashFor(const std::string& user, const std::string& password,
                                           const std::string& stored) {
   Verified& cached = verified_[user];
@@ -257,6 +261,7 @@ Task<> UserReconciler::Propose(const Users& state, const UserDeclaration& change
   });
   const absl::Status status =
       result.error == ReplicaError::kNone ? result.reply.status : ToStatus(result.error);
+  // Write audit records if the change was applied, or if its outcome is unknown.
   if (!status.ok() && result.error != ReplicaError::kUnknown) co_return status;
   for (const UserDeclaration::User& user : changes.users()) {
     parts_.audit.Declared(DescribeDeclaration(state, user), status);

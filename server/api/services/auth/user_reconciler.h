@@ -39,7 +39,8 @@ class UserReconciler {
   void Start();  // Does nothing without --auth-users-file.
   void Stop();
 
-  // Rejects a client's change to a declared user or role, provided this member has a valid file.
+  // Rejects a client's change to a user or role that --auth-users-file manages. Allows any change
+  // if this member has no valid file.
   absl::Status CheckChange(std::string_view user, std::string_view role) const;
   // A readiness check that fails until the file's users exist, for at most 15 s after startup.
   absl::Status CheckReady() const;
@@ -67,7 +68,7 @@ class UserReconciler {
   // Only `loop_` uses these four fields.
   bool reconciling_ = false;
   absl::Status file_error_, reconcile_error_;  // The last errors, to log each once.
-  std::map<std::string, Verified> verified_;   // By user; avoids rerunning bcrypt.
+  std::map<std::string, Verified> verified_;   // Caches HashFor by user, to avoid rerunning bcrypt.
 
   mutable Mutex mutex_;
   std::shared_ptr<const File> file_ ABSL_GUARDED_BY(mutex_) =

@@ -19,15 +19,16 @@ Done<std::string> AsEncoded(Done<Encoded<Response>> done) {
 
 void HideLongNumbers(std::string& key) {
   constexpr char kDigits[] = "0123456789abcdefABCDEF";
-  constexpr size_t kDigitsMin = 12;  // Only 1 in 500,000 random IDs is shorter.
+  constexpr size_t kDigitsMin = 12;  // Only 1 in 500,000 random lease IDs has fewer digits.
   for (size_t at = 0; at < key.size(); ++at) {
     const size_t digits = std::min(key.find_first_not_of(kDigits, at), key.size()) - at;
     if (digits >= kDigitsMin) key.replace(at, digits, 1, '*');
   }
 }
 
-// Replaces each run of 12 or more hexadecimal digits in the keys with "*". A lock's key contains
-// its lease ID, and anyone who knows that ID can revoke the lease once it has no keys.
+// Replaces each run of 12 or more hexadecimal digits in the reported keys with "*". This hides the
+// lease IDs in the keys of locks, because anyone who knows a lease's ID can revoke it once it has
+// no keys attached.
 void HideLeaseIds(kvd::v1::ActivityResponse& response) {
   for (auto& row : *response.mutable_prefixes()) HideLongNumbers(*row.mutable_prefix());
   for (auto& row : *response.mutable_clients()) HideLongNumbers(*row.mutable_busiest_prefix());
@@ -70,10 +71,11 @@ void AdminService::RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsR
   handlers_.recovery_facts(call, std::move(done));
 }
 
-// kvctl 0.3.0 prints this error. Later versions recognize its code and call RecoveryFacts instead.
+// This RPC is obsolete and always fails. kvctl 0.3.0 prints the error, and later versions react to
+// it by calling RecoveryFacts.
 void AdminService::RecoverPlan(const Call&, const kvd::v1::RecoverPlanRequest&,
                                Done<kvd::v1::RecoverPlanResponse> done) {
-  // kvctl recognizes this error by the words "too old".
+  // Keep the words "too old", which kvctl looks for.
   std::move(done)(
       FailedPrecondition("this kvctl is too old to plan a recovery for this server; run \"kvctl "
                          "recover plan\" with kvctl 0.4.0 or later"));
@@ -100,6 +102,7 @@ void AdminService::DebugInfo(const Call&, const kvd::v1::DebugInfoRequest&,
 void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusRequest&,
                                  Done<Encoded<kvd::v1::ClusterStatusResponse>> done) {
   auto survey = [this, done = std::move(done)](const absl::Status& may_observe) mutable {
+    // Any caller gets the status, but only root and observers get the version that names clients.
     using enum ClusterMonitor::Encoding;
     handlers_.monitor->ClusterStatus(may_observe.ok() ? kWithClients : kProtobuf,
                                      AsEncoded(std::move(done)));

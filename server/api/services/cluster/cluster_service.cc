@@ -66,6 +66,7 @@ Task<raft::Members> ClusterService::Change(Call call, Plan plan) {
     if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
     CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
     const raft::Members members = parts_.store.members();
+    // If another change is still in its joint consensus phase, just wait and retry.
     if (members.IsJoint()) {
       COVER("members.asked_while_joint");
     } else {
@@ -100,7 +101,8 @@ Task<etcdserverpb::MemberAddResponse> ClusterService::MemberAdd(
   const auto plan = [&](auto& old) { return PlanAdd(old, added, parts_.options.learners_max); };
   CO_ASSIGN_OR_RETURN(const raft::Members members, co_await Change(call, plan));
   auto response = AnswerWith<etcdserverpb::MemberAddResponse>(parts_.context, members);
-  // Fill `member` from the request, because a concurrent removal may have taken it from `members`.
+  // Fill `member` from the request, because a concurrent request may already have removed the new
+  // member from `members`.
   etcdserverpb::Member& member = *response.mutable_member();
   member.set_id(added.id);
   member.mutable_peerurls()->Assign(added.peer_urls.begin(), added.peer_urls.end());

@@ -78,6 +78,7 @@ absl::StatusOr<raft::MemberChange> PlanAdd(const raft::Members& members, const N
                                            size_t learners_max) {
   const std::vector<ApiMember> shown = ApiMembers(members);
   if (!added.learner) {
+    // The voters that have started must still form a quorum once the new one is counted.
     Voters voters = CountVoters(shown, /*excluded=*/0);
     ++voters.all;
     // A cluster of one may always grow to two.

@@ -1,8 +1,8 @@
 // Validates and plans membership changes, following etcd's rules and error messages.
 //
-// The functions are pure. A plan is valid only against the membership in MemberChange::from, so two
-// concurrent requests cannot both pass a check that allows only one. A member that was added as a
-// voter counts as one in every check, even though it remains a Raft learner until it catches up.
+// The functions are pure. A plan is rejected if the membership no longer equals MemberChange::from,
+// so two concurrent requests cannot both pass a check that allows only one. A member that was added
+// as a voter counts as a voter in every check, although it is a Raft learner until it catches up.
 #pragma once
 
 #include <cstddef>
@@ -20,6 +20,7 @@ struct ApiMember {
   MemberId id = 0;
   bool learner = false;
   MemberRecord record{};
+  // A member publishes its name when it first starts.
   bool started() const { return !record.name.empty(); }
 };
 // Returns the members, sorted by their first peer URL, as in etcd.

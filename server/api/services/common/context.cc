@@ -17,14 +17,15 @@ constexpr int kLeaderlessElections = 3;  // LeaderLost waits for this many elect
 // Parameters of the write throttle, `writes_`.
 struct WriteShare {
   uint64_t unthrottled_bytes;  // Writes bypass the throttle up to this many bytes in flight.
-  uint64_t write_cost;
+  uint64_t write_cost;         // The fixed cost of a write, in addition to the cost of its bytes.
   uint64_t inflight_bytes_max;
 };
-// About 8 MiB in flight per member, so that the leader has room for the writes of all members.
+// Each member may have about 8 MiB in flight, so that the leader has room for all their writes.
 constexpr WriteShare kUsualShare = {4 << 20, Throttle::kCostMax / 16'384, 8 << 20};
 // In a cluster with quotas, users other than root may have 128 small writes or 512 KiB in flight.
 constexpr WriteShare kTenantShare = {16 << 10, Throttle::kCostMax / 128, 512 << 10};
 
+// Standbys are learners too, but they serve clients as followers do.
 bool RejectsAsLearner(const raft::Members& members, MemberId id) {
   return members.IsLearner(id) && !IsStandby(members, id);
 }
@@ -45,8 +46,8 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool fo
   if (served_by == ServedBy::kProcess) return absl::OkStatus();
   if (served_by == ServedBy::kVoters && learner()) return ToStatus(Error::kNotSupportedForLearner);
   if (!call.api_version_ok) return ToStatus(Error::kInvalidClientApiVersion);
-  // Reject a stream only after LeaderLost(), not during a normal election. Watchers of a crashed
-  // leader reconnect during the election, and etcd's client does not retry after kNoLeader.
+  // Reject a stream only after LeaderLost(), not during a normal election. When a leader crashes,
+  // its watch clients reconnect during the election, and etcd's client would give up on kNoLeader.
   if (call.require_leader && (for_stream ? LeaderLost() : replica_.leader() == 0)) {
     return ToStatus(Error::kNoLeader);
   }
@@ -80,8 +81,8 @@ void ServiceContext::CatchUp(Then then) const {
 }
 
 // While there is a leader, the cluster might have changed the user or extended its token without
-// this member knowing. Root is exempt, because it cannot be deleted, and must be able to log in to
-// a stuck member to get its status and plan a disaster recovery.
+// this member knowing. The root user is exempt: it cannot be deleted, and an operator needs it to
+// get the status of a stuck member and plan a disaster recovery.
 bool ServiceContext::MustCatchUp(std::string_view user) const {
   return user != kRoot && replica_.leader() != 0 && store_.users()->enabled;
 }
@@ -113,7 +114,8 @@ void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) con
 }
 
 std::string ServiceContext::WithHeader(std::string response) const {
-  // The header is field 1. Its length fits into one byte, because it contains only a revision.
+  // Replace the encoded header without parsing the rest of the reply. The header is field 1, and
+  // its length fits into one byte, because the state machine sets only the revision.
   constexpr char kHeaderTag = 0x0a;
   etcdserverpb::ResponseHeader header;
   size_t header_bytes = 0;
@@ -133,6 +135,7 @@ std::string ServiceContext::WithHeader(std::string response) const {
 void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
   const size_t bytes = command.size();
   const uint64_t inflight_bytes_after = replica_.inflight_bytes() + bytes;
+  // A tenant is a non-root user in a cluster with quotas. The load is tested first, as a shortcut.
   const bool is_tenant = inflight_bytes_after > kTenantShare.unthrottled_bytes &&
                          !call.principal.user.empty() &&
                          had_quotas_.load(std::memory_order_relaxed) &&
@@ -157,7 +160,8 @@ void ServiceContext::WithTicket(
     const absl::Duration waited = runtime_.Uptime() - began;
     call.timeout -= waited;
     absl::Status status;
-    // Without a leader, each batch of queued writes would wait a full timeout, so fail early.
+    // Fail at once if the write has queued for a full timeout and there is no leader. Otherwise
+    // each batch that leaves the queue would wait for another timeout.
     if (waited >= RequestTimeout(options_) && LeaderLost()) status = ToStatus(Error::kNoLeader);
     if (call.timeout <= absl::ZeroDuration()) status = ToStatus(Error::kTimeout);
     if (ticket == nullptr) status = CanceledError();

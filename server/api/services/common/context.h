@@ -36,15 +36,17 @@ class ServiceContext {
                  Executor& pool);
 
   // Rejects a call, as etcd does, if this member is a learner that may not serve it, the client's
-  // API version is invalid, or the call requires a leader and there is none. `for_stream` marks
-  // calls that open a client stream or log in for one; these are still admitted during an election.
+  // API version is invalid, or the call requires a leader and there is none. Set `for_stream` if
+  // the call opens a client stream, or is the login before one; an election doesn't fail those.
   absl::Status Admit(const Call& call, ServedBy served_by, bool for_stream) const;
 
   // Returns the principal's permissions in the applied state. Keys attached to leases are not
   // checked; use KvStore::PermissionsWithLeases for that.
   Permissions PermissionsOf(const Principal& principal) const;
-  bool LeaseHasEnded(int64_t lease) const;  // See Lease::ended. False if the lease does not exist.
-  bool HasTtlLease(int64_t id) const;       // Whether this member has applied such a lease.
+  // Whether the lease has expired or was revoked, but still has keys that must be deleted.
+  bool LeaseHasEnded(int64_t lease) const;
+  // Whether the applied state has a lease `id` that keys with a TTL share (kv/ttl_leases.h).
+  bool HasTtlLease(int64_t id) const;
   bool auth_required() const { return !options_.auth.root_password_file.empty(); }
   // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
   absl::Status CheckAuthReady() const;
@@ -101,9 +103,9 @@ class ServiceContext {
   // After CatchUp has failed, returns whether this member might be too stale to authenticate
   // `user`.
   bool MustCatchUp(std::string_view user) const;
-  // Checks that the principal may see client activity. Catches up first, because activity is
-  // fetched from other members even while the local auth state is stale. The root user is exempt,
-  // because it can't lose its role and must be able to diagnose a stuck cluster.
+  // Checks that the principal may see the statistics on client activity. It calls CatchUp first,
+  // because a member with stale auth state could still fetch current statistics from its peers.
+  // Root skips that step: it can't lose its role, and must be able to diagnose a stuck cluster.
   void CheckObserver(const Principal& principal, Then then) const;
   // Runs `task` on the thread pool after `delay`. The task may block on the disk only briefly.
   void After(absl::Duration delay, Loop::Task task) { pool_.PostAfter(delay, std::move(task)); }
@@ -112,15 +114,16 @@ class ServiceContext {
   void BeginStop() { stopping_ = true; }
   bool stopping() const { return stopping_.load(std::memory_order_relaxed); }
 
-  // Whether the applied state lists this member as a learner other than a standby, in which case it
-  // rejects most requests. On other members this costs only an atomic load.
+  // Whether this member rejects most requests because it is a learner. That excludes standbys,
+  // which are learners that serve clients. For a non-learner, this costs only an atomic load.
   bool learner() const;
-  bool added_as_voter() const;  // True if it joined as a voter, even while still a learner.
+  // Whether this member joined in order to become a voter, even if it is still a learner.
+  bool added_as_voter() const;
   // True after three election timeouts without a leader, or if disk corruption prevents this member
   // from applying entries. Streams with etcd's `hasleader` metadata must then be closed.
   bool LeaderLost() const;
-  // Returns Unavailable if this member's state is untrusted, or if it is corrupt and other members
-  // can serve instead.
+  // Returns Unavailable if this member's state is lost or has diverged, or if it is corrupt and
+  // there is a healthy leader, so that clients can use another member.
   absl::Status CheckStateUsable() const;
   // Updates the caches behind learner() and Propose. Call it about once a second.
   void Refresh();
@@ -138,7 +141,7 @@ class ServiceContext {
   // Passes the command to the replica. Under load it first goes through a queue that is fair
   // between clients, because the log itself is first come, first served.
   void Submit(const Call& call, std::string command, Replica::ProposalDone done);
-  // Acquires a ticket from `throttle`, calls `propose`, and holds the ticket until the result.
+  // Acquires a ticket from `throttle`, calls `propose`, and holds the ticket until it completes.
   void WithTicket(Throttle& throttle, const Call& call, uint64_t cost, Replica::ProposalDone done,
                   absl::AnyInvocable<void(const Call&, Replica::ProposalDone) &&> propose);
 

@@ -11,7 +11,7 @@
 namespace kv::api {
 namespace {
 
-constexpr int64_t kDefaultLeaseTtlSeconds = 60;  // Seconds, for leases that EnsureLease grants.
+constexpr int64_t kDefaultLeaseTtlSeconds = 60;  // For the leases that EnsureLease grants.
 
 template <typename Response>
 absl::StatusOr<Response> Decoded(const absl::StatusOr<Encoded<Response>>& encoded) {
@@ -78,7 +78,8 @@ Task<int64_t> InProcessClient::EnsureLease(const Call& call, int64_t lease) {
 
 absl::Status AsUnknown(const absl::Status& status) {
   const absl::Status unknown = absl::UnknownError(std::string(TextForClients(status)));
-  return IsDiskError(status) ? unknown : WithTagsOf(status, unknown);  // Rephrase disk errors once.
+  // Drop the tags of a disk error, or the transport would log it and replace its text again.
+  return IsDiskError(status) ? unknown : WithTagsOf(status, unknown);
 }
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }

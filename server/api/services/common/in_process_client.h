@@ -25,7 +25,7 @@ class InProcessClient {
   Task<etcdserverpb::TxnResponse> Txn(const Call& call, etcdserverpb::TxnRequest request);
   Task<etcdserverpb::DeleteRangeResponse> Delete(const Call& call,
                                                  etcdserverpb::DeleteRangeRequest request);
-  // Yields `lease`. If it is 0, grants a new lease of 60 seconds, which is never renewed.
+  // Returns `lease`, or if that is 0, the ID of a new 60-second lease that is never renewed.
   Task<int64_t> EnsureLease(const Call& call, int64_t lease);
 
  private:
@@ -36,7 +36,7 @@ class InProcessClient {
 // Returns an error with the code Unknown and the text that a client would get for `status`.
 absl::Status AsUnknown(const absl::Status& status);
 
-// The keys of a lock or an election have the prefix NAME/.
+// Returns "NAME/", the prefix of the keys of a lock or an election.
 std::string PrefixOf(const std::string& name);
 // Returns a request for the oldest key under the prefix.
 etcdserverpb::RangeRequest OldestUnder(const std::string& prefix);

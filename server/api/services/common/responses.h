@@ -16,7 +16,7 @@ namespace kv::api {
 
 template <typename Response>
 absl::StatusOr<Encoded<Response>> EncodeResponse(const ServiceContext& context,
-                                               absl::StatusOr<Response> response) {
+                                                 absl::StatusOr<Response> response) {
   if (!response.ok()) return response.status();
   context.FillHeader(response->mutable_header());
   return Encoded<Response>{response->SerializeAsString()};

@@ -97,9 +97,9 @@ bool AddNested(const TxnRequest& txn, Written* written) {
   return true;
 }
 
-// Returns nullopt if a key is written twice. The order is etcd's: deletes of this level, nested
-// transactions, puts of this level. So a nested put conflicts with deletes of this level and of
-// earlier nested transactions, but not of later ones.
+// Returns the keys that `ops` write, or nullopt if a key is written twice. Like etcd, it checks the
+// deletes in `ops` first, then the nested transactions, then the puts. So a nested put conflicts
+// with the deletes in `ops` and in earlier nested transactions, but not with those in later ones.
 std::optional<Written> CheckOverlaps(const Ops& ops) {
   Written written;
   for (const RequestOp& op : ops) {
@@ -129,12 +129,14 @@ absl::Status CheckOp(const RequestOp& op, size_t ops_max, int depth) {
       return CheckDeleteRange(op.request_delete_range());
     case RequestOp::kRequestTxn:
       return CheckOps(op.request_txn(), ops_max, depth + 1);
+    // etcd reports an empty operation as "key not found".
     case RequestOp::REQUEST_NOT_SET:
       return ToStatus(Error::kKeyNotFound);
   }
   return ToStatus(Error::kKeyNotFound);
 }
 
+// A nested transaction may use only the part of `ops_max` that its parents leave.
 absl::Status CheckOps(const TxnRequest& request, size_t ops_max, int depth) {
   const auto ops = static_cast<size_t>(
       std::max({request.compare_size(), request.success_size(), request.failure_size()}));
@@ -174,7 +176,8 @@ absl::Status CheckRange(const RangeRequest& request) {
 
 absl::Status CheckRangeStream(const RangeRequest& request) {
   RETURN_IF_ERROR(CheckRange(request));
-  // As in etcd, a sort target without an order is accepted, and means ascending.
+  // Explicit orders other than ascending by key are rejected. As in etcd, any sort target is
+  // accepted if the order is NONE, which then means ascending.
   const bool by_key = request.sort_target() == RangeRequest::KEY;
   if (request.sort_order() == RangeRequest::DESCEND ||
       (request.sort_order() != RangeRequest::NONE && !by_key)) {

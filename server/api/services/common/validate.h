@@ -41,9 +41,9 @@ absl::Status CheckKeyBytes(const etcdserverpb::TxnRequest& request, size_t bytes
 // is kApiMinor - 1.
 absl::StatusOr<std::string> DowngradeTarget(std::string_view version);
 
-// The bytes that a write counts against the quota, as in etcd: 256 + key + value for a put, the
-// puts of the larger branch for a transaction, nothing for a delete. Unlike in etcd, nested
-// transactions count, because they could otherwise fill the disk.
+// Returns the bytes that a write counts against the quota. As in etcd, a put costs 256 + key +
+// value, a delete is free, and a transaction costs as much as its more expensive branch. Unlike in
+// etcd, nested transactions count, because they could otherwise fill the disk.
 int64_t QuotaCost(const etcdserverpb::PutRequest& request);
 int64_t QuotaCost(const etcdserverpb::TxnRequest& request);
 

@@ -52,7 +52,7 @@ HealthService::Status HealthService::StatusOf(const Watcher& watcher) const {
   return serving_ ? Response::SERVING : Response::NOT_SERVING;
 }
 
-// Sends the status if it changed. One write is in flight at most, so slow watchers skip states.
+// Sends the status if it changed. At most one write is in flight, so a slow watcher skips changes.
 void HealthService::Notify(const std::shared_ptr<Watcher>& watcher) {
   const Status status = StatusOf(*watcher);
   if (watcher->writing || watcher->sent == status) return;

@@ -31,7 +31,7 @@ class HealthService {
   using Status = Response::ServingStatus;
   struct Watcher {
     Writer<Response>* writer = nullptr;
-    bool known = false;  // Whether its service exists.
+    bool known = false;  // Whether the watched service exists.
     Status sent = Response::UNKNOWN;
     bool writing = false;
   };

@@ -43,6 +43,7 @@ constexpr int64_t kKeysOfLeaseMax = 1000;
 constexpr int64_t kCandidatesMax = 10'000;
 constexpr absl::Duration kTimeLeftTimeout = absl::Seconds(1);
 
+// An unbounded range has an empty `end`, so std::max picks the end of the other range.
 KeyRange Intersection(const KeyRange& a, const KeyRange& b) {
   return {std::max(a.first, b.first),
           a.unbounded() || b.unbounded() ? std::max(a.end, b.end) : std::min(a.end, b.end)};
@@ -68,13 +69,15 @@ class Browser {
       RETURN_IF_ERROR(AddChildren(request.prefix().size(),
                                   Intersection(range, {request.from(), ""}), response));
     }
-    // Check the permissions again, because Measure has read data that is newer than the view.
+    // Check the permissions again, because the directory sizes come from data that is newer than
+    // `view_`, and access might have been revoked since.
     const Permissions permissions(store_.users(), principal_);
     const std::string smallest_key(1, '\0');
     for (const KeyRange& range : readable) {
       RETURN_IF_ERROR(permissions.CheckRead(range));
       if (response.readable_size() == kChildrenMax) continue;
       ChildrenResponse::Range& wire = *response.add_readable();
+      // The API writes an unbounded side of a range as "\0" instead of "".
       wire.set_key(std::max(range.first, smallest_key));
       wire.set_range_end(std::max(range.end, smallest_key));
     }
@@ -91,6 +94,8 @@ class Browser {
     ASSIGN_OR_RETURN(const View view, ViewAt(request.revision()));
     ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(request.key()));
     ValueResponse response;
+    // Reads the value from just before the key's deletion, unless that is compacted. It always
+    // returns false, which ends VisitMilestones.
     const auto read_deleted = [&](const MilestoneId& deletion) -> absl::StatusOr<bool> {
       if (deletion.revision <= view.applied_state().compacted) return false;
       response.set_delete_revision(deletion.revision);
@@ -119,7 +124,7 @@ class Browser {
   // leases must be skipped to find one. Any other cursor would leak a hidden ID to a user who
   // probes with many requests.
   absl::StatusOr<LeasesResponse> Read(const LeasesRequest& request) const {
-    constexpr size_t kLeasesPerCopy = 1000;  // Writes wait while the store copies them.
+    constexpr size_t kLeasesPerCopy = 1000;  // Small, because copying leases blocks writes.
     RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     LeasesResponse response;
     for (int64_t from = request.has_from() ? request.from() : INT64_MIN;;) {
@@ -161,7 +166,8 @@ class Browser {
 
   // Returns the oldest kScannedLeasesMax leases as (Lease::granted, ID) pairs. They are selected by
   // age, because with a cutoff by ID, users could discover a hidden ID by granting leases and
-  // observing which of them are listed. Skips TTL leases, which hold no locks but many keys.
+  // observing which of them are listed. The leases that implement key TTLs are skipped, because
+  // they have many keys and never hold a lock.
   std::vector<std::pair<uint64_t, int64_t>> OldestLeases() const {
     std::vector<std::pair<uint64_t, int64_t>> oldest;
     for (int64_t from = INT64_MIN;;) {
@@ -176,6 +182,8 @@ class Browser {
     }
   }
 
+  // Finds locks by scanning the keys of leases, because a lock's keys are named NAME/HEX_LEASE_ID.
+  // Returns the first kLeasesOrLocksMax names that the user may read.
   absl::StatusOr<LocksResponse> Read(const LocksRequest&) const {
     RETURN_IF_ERROR(permissions_.CheckAuthenticated());
     LocksResponse response;
@@ -202,6 +210,7 @@ class Browser {
     return response;
   }
 
+  // Reads what is still readable in a range with corrupt files, and reports what is not.
   absl::StatusOr<SalvageResponse> Read(const SalvageRequest& request) const {
     RETURN_IF_ERROR(
         permissions_.CheckKeys(Permissions::Access::kRead, request.key(), request.range_end()));
@@ -212,13 +221,15 @@ class Browser {
     response.set_revision(view.revision());
     size_t bytes = 0;
     for (const std::string& key : found.keys) {
+      // When the page is full, end its range before this key.
       if (bytes >= kSalvagedBytesMax) found.range = Intersection(found.range, {"", key});
       if (!found.range.Contains(key)) break;
       const absl::StatusOr<KeyRecordPtr> record = view.Get(key);
       if (!record.ok()) {
         if (!IsDiskError(record.status())) return record.status();
         response.add_unreadable_keys(key);
-        bytes += kSalvagedBytesMax / 100;  // At most 100 failed reads per page: they are slow.
+        // Failed reads are slow, so each one uses up 1% of the page.
+        bytes += kSalvagedBytesMax / 100;
       } else if (*record != nullptr) {
         FillKeyValue(key, ViewOf(**record), *response.add_kvs());
         bytes += (*record)->value.size();
@@ -300,7 +311,8 @@ class Browser {
         info.add_keys(std::string(key.substr(0, kShownBytesMax)));
     };
     RETURN_IF_ERROR(VisitKeys(lease.id, add).status());
-    // Hide other users' empty leases, because anyone who knows the ID can revoke them.
+    // Hide other users' empty leases, because anyone who knows the ID of such a lease can revoke
+    // it.
     if (info.key_count() > 0 || own) *response.add_leases() = std::move(info);
     return absl::OkStatus();
   }

@@ -44,16 +44,19 @@ using etcdserverpb::RequestOp;
 using etcdserverpb::TxnRequest;
 using etcdserverpb::TxnResponse;
 
+// The size limit for reads that are served inline, bypassing the ReadScheduler.
 constexpr uint64_t kInlineReadBytesMax = uint64_t{64} << 10;
-constexpr uint64_t kBurstInlineReadBytesMax = uint64_t{4} << 10;  // kInlineReadBytesMax under load.
-constexpr size_t kParsedOpBytes = 200;
+constexpr uint64_t kBurstInlineReadBytesMax = uint64_t{4} << 10;  // The same limit under load.
+constexpr size_t kParsedOpBytes = 200;  // The estimated memory of a parsed operation.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
+// Whether answering the request, or dry-running it if it is a write, reads only a few single keys.
 bool IsPointRead(const RangeRequest& range) { return ReadsOneCurrentKey(range); }
 bool IsPointRead(const PutRequest&) { return true; }
 bool IsPointRead(const DeleteRangeRequest& deletion) { return deletion.range_end().empty(); }
 
 bool IsPointRead(const TxnRequest& txn) {
+  // The getters return empty requests for other kinds of operation, and those pass the test.
   auto is_point_op = [](const RequestOp& op) {
     return !op.has_request_txn() && IsPointRead(op.request_range()) &&
            IsPointRead(op.request_delete_range());
@@ -65,7 +68,8 @@ bool IsPointRead(const TxnRequest& txn) {
          std::all_of(txn.failure().begin(), txn.failure().end(), is_point_op);
 }
 
-// Detects a long read up front, so that its first time slice doesn't delay short reads.
+// Whether the request is certain to read many keys. Such a read is scheduled as a long read from
+// the start, so that it doesn't delay short reads.
 bool SurelyReadsMany(const KvStore& store, const RangeRequest& request) {
   constexpr int64_t kManyKeys = 2000;
   const bool is_limited = request.limit() > 0 && request.limit() < kManyKeys;
@@ -101,6 +105,7 @@ absl::StatusOr<Encoded<RangeResponse>> ReadFromDisk(const KvService::Parts& part
                                                     const RangeRequest& request,
                                                     size_t /*response_bytes_max*/,
                                                     const ShouldContinue& should_continue) {
+  // Holding kLongReadBytes tells the scheduler that this is a long read.
   if (SurelyReadsMany(parts.store, request) &&
       !should_continue.Hold(ReadScheduler::kLongReadBytes)) {
     return CanceledError();
@@ -153,12 +158,11 @@ bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& re
   return bytes <= kBurstInlineReadBytesMax || HeldMemory(memory).MayRespond(bytes);
 }
 
-// Serves a read, after waiting for a read index unless it is serializable. The callback might run
-// on the Raft loop, so it serves only small cached results and passes other reads to the
-// ReadScheduler. Permissions are checked before a disk read, and again after it to catch a
-// revocation.
+// Serves a read. A linearizable read first waits for a read index, and might then continue on the
+// raft loop, so only small cached results are served inline; other reads go to the ReadScheduler.
+// Permissions are checked before a disk read, and again after it to catch a revocation.
 //
-// When one read index releases a burst of reads, the size limit is lowered to protect the loop.
+// When one read index releases a burst of reads, the inline size limit drops to protect the loop.
 template <typename Request, typename Result>
 void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
             Done<Result> done) {
@@ -207,6 +211,8 @@ void CheckAndAnswer(const KvService::Parts& parts, const Call& call, RangeReques
   Answer(parts, call, serializable, std::move(request), std::move(done));
 }
 
+// Asks all members how much memory they can spare for a large deletion. Returns the smallest
+// answer, or fails if that is less than `bytes`.
 Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
   const absl::StatusOr<std::string> answer =
       co_await Await<absl::StatusOr<std::string>>([&](auto done) {
@@ -238,8 +244,8 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
   std::string command = EncodeCommand(kind, std::move(request.bytes));
   command += admitted.rate_charges;
-  // A command with TTL puts must also carry limits, which its min_version implies. Append the TTL
-  // part last, because a later min_version field overrides an earlier one.
+  // Members assume that a command whose version supports TTLs also has work limits, so always add
+  // them to one. Both suffixes set min_version and the last value wins, so the TTL suffix is last.
   if (admitted.limits || ttl_puts) {
     command += EncodeLimits(admitted.limits.value_or(WorkLimits()), parts.store.cluster_version());
   }
@@ -248,7 +254,8 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
                                  std::move(done));
 }
 
-// Dry-runs a write on a ReadScheduler thread. Returns the response if the write changes nothing.
+// Dry-runs a write on a ReadScheduler thread. Returns how to propose it, or the finished response
+// if the write would change nothing.
 template <typename Response, typename Request>
 absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
     const KvService::Parts& parts, const Call& call, const Request& request,
@@ -256,6 +263,7 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
   const View view = parts.store.Latest().WithCachedScans().WithCancel(should_continue);
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   RETURN_IF_ERROR(permissions.Check(request));
+  // Only root may make large deletions, and those need the monitor to check the members' memory.
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();
   ASSIGN_OR_RETURN(AdmittedWrite admitted,
                    AdmissionOf(parts, call, request).AdmitByDryRun(view, is_root, parts.runtime));
@@ -304,6 +312,7 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
       std::move(done)(std::move(response));
     };
   }
+  // Propose the write at once if it can be admitted without a dry run.
   if (const auto admitted =
           AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
     return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, ttl_puts,
@@ -313,8 +322,8 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
       .Start(std::move(done));
 }
 
-// Fails a write with kNoSpace, which takes precedence over validation errors, as in etcd. Only a
-// valid request also raises the NOSPACE alarm, because the alarm stops all clients' writes.
+// Fails a write with kNoSpace, even if validation has failed too, as in etcd. An invalid request
+// never raises the NOSPACE alarm, however, because the alarm stops all clients' writes.
 template <typename Response>
 void RejectForSpace(const KvService::Parts& parts, const Call& call, int64_t bytes,
                     const absl::Status& valid, Done<Encoded<Response>> done) {
@@ -472,7 +481,8 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
     done = [this, revision = request.message.revision(),
             done = std::move(done)](absl::StatusOr<Encoded<CompactionResponse>> response) mutable {
       if (!response.ok()) return std::move(done)(std::move(response));
-      KvBackend& backend = parts_.backend;  // At shutdown, `this` may be gone after Add.
+      // Copy the reference first: during shutdown, Add ends the call, and `this` may then be gone.
+      KvBackend& backend = parts_.backend;
       const auto wait =
           std::make_shared<CompactionWait>(&parts_.waiting, *std::move(response), std::move(done));
       parts_.waiting.Add(wait);

@@ -31,6 +31,7 @@ absl::StatusOr<kvd::v1::SearchResponse> SearchNames(const View& view, std::vecto
     if (memmem(name.data(), name.size(), text.data(), text.size()) == nullptr) return true;
     if (request.deleted()) {
       KeyIterator live = view.NewIterator(KeyRange::FromRequest(key, {}), Direction::kAscending);
+      // Skip the key if its deletion is compacted, or if the key exists.
       if (revision <= view.applied_state().compacted || live.Next()) return true;
       RETURN_IF_ERROR(live.status());
     }
@@ -45,6 +46,7 @@ absl::StatusOr<kvd::v1::SearchResponse> SearchNames(const View& view, std::vecto
     if (!page.next().empty()) break;
     range.first = std::max(range.first, request.from());
     if (request.deleted()) {
+      // For a deleted key, the newest milestone (storage/README.md) is its deletion.
       RETURN_IF_ERROR(view.VisitMilestones(
           range, [&visit](const MilestoneId& last) { return visit(last.key, last.revision); }));
       continue;

@@ -10,6 +10,7 @@
 namespace kv::api {
 namespace {
 
+// A rule that translates one error of the etcd API for kvd.v1.KV.
 struct NativeError {
   std::string_view original;  // The beginning of the original message.
   absl::StatusCode code;

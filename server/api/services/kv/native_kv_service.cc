@@ -31,8 +31,8 @@ using etcdserverpb::TxnResponse;
 // The smallest key. As a range end, it means "up to the last key".
 constexpr std::string_view kZeroByte("\0", 1);
 
-// Requires `key` to have this mod_revision. Otherwise the transaction reads the key's actual
-// mod_revision. That reveals nothing new, because the comparison itself needs read permission.
+// Adds the condition that `key` has this mod_revision. The failure branch reads the actual one for
+// the error message. That leaks nothing, because the comparison needs read permission too.
 void AddCondition(TxnRequest& txn, const std::string& key, Revision mod_revision) {
   etcdserverpb::Compare& compare = *txn.add_compare();
   compare.set_target(etcdserverpb::Compare::MOD);
@@ -66,7 +66,8 @@ absl::Status ConditionFailed(const std::vector<std::pair<std::string, Revision>>
   return absl::InternalError("a transaction failed although its conditions hold");
 }
 
-// Moves a PutWithTtlRequest or a BatchRequest::Put into `txn`.
+// Moves a PutWithTtlRequest or a BatchRequest::Put into `txn`. The TTL goes into the `lease` field,
+// where KvService::TxnWithTtls expects it.
 template <typename ExpiringPut>
 absl::Status AddExpiringPut(TxnRequest& txn, ExpiringPut& from) {
   if (from.expiry_case() == ExpiringPut::kTtlSeconds &&
@@ -105,7 +106,7 @@ absl::StatusOr<TxnRequest> BatchToTxn(v1::BatchRequest batch) {
   return txn;
 }
 
-// Returns a callback that responds with just the revision of a write.
+// Returns a function that converts the result of a write to a response with just its revision.
 template <typename Response>
 auto WithRevisionOnly() {
   return [](const auto& written) {
@@ -195,8 +196,8 @@ RpcMethod NativeKvService::WithNativeErrors(const Method& rule, RpcMethod method
   if (!writes) return method;
   method.start = [this, start = std::move(method.start)](std::shared_ptr<RpcCall> call,
                                                          std::string message) {
-    // Stop waiting for a leader shortly before the client's deadline, so that the client learns
-    // that its write was not applied.
+    // If there is no leader, give up shortly before the client's deadline. The client then learns
+    // that its write was not applied, instead of timing out with an unknown outcome.
     if (parts_.replica.leader() == 0) {
       absl::Duration& timeout = call->call().timeout;
       timeout -= std::min(timeout / 4, absl::Milliseconds(500));
@@ -324,10 +325,12 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
   RangeRequest range;
   range.set_key(request.key());
   range.set_keys_only(true);
-  range.set_sort_target(RangeRequest::VALUE);  // Otherwise keys_only omits the lease, as in etcd.
+  // As in etcd, a keys_only read returns the lease only if it is sorted by value.
+  range.set_sort_target(RangeRequest::VALUE);
   v1::GetTtlResponse response;
   etcdserverpb::LeaseTimeToLiveRequest query;
-  // If the lease ends between the two steps, the key was deleted or overwritten, so read it again.
+  // Read the key, then ask for the TTL of its lease. If the lease has ended in between, the key
+  // might have been deleted or overwritten, so start over.
   while (true) {
     const absl::StatusOr<RangeResponse> read = co_await Await<absl::StatusOr<RangeResponse>>(
         [&](auto done) { parts_.kv.ReadKey(call, range, std::move(done)); });
@@ -335,7 +338,8 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
     if (read->kvs().empty()) co_return KeyNotFoundAt(read->header().revision());
     const int64_t lease = read->kvs(0).lease();
     if (lease == 0) co_return response;
-    if (lease == query.id()) {  // The key is about to be deleted.
+    // The key still has the lease that the last iteration found expired, so it is about to go.
+    if (lease == query.id()) {
       response.set_ttl_seconds(0);
       co_return response;
     }
@@ -416,7 +420,8 @@ void NativeKvService::Scan(const Call& call, v1::ScanRequest request,
     v1::ScanResponse response;
     response.set_revision(revision);
     if (last) response.set_more(page.more());
-    if (page.more()) {  // The page that reaches the limit is never empty.
+    // `more` means that the limit was reached, so this page has at least one key.
+    if (page.more()) {
       response.mutable_remaining()->set_first(page.kvs(page.kvs_size() - 1).key() + '\0');
       if (end != kZeroByte) response.mutable_remaining()->set_end(end);
     }
@@ -432,7 +437,7 @@ void NativeKvService::Watch(const Call& call, v1::WatchRequest request,
   absl::StatusOr<RangeRequest> range = WatchToRange(request);
   if (!range.ok()) return writer->Finish(range.status());
   KeyRange keys = KeyRange::FromRequest(range->key(), range->range_end());
-  // `call` is valid until the writer finishes.
+  // Capturing `call` by reference is safe, because it is valid until the writer finishes.
   BeginWatch(call, std::move(request), *std::move(range), writer)
       .Start([this, &call, writer, keys = std::move(keys)](absl::StatusOr<Revision> after) mutable {
         if (!after.ok()) return writer->Finish(after.status());

@@ -55,7 +55,7 @@ class NativeKvService {
   absl::Status CheckServes(bool allow_stale = false) const;
   absl::Status CheckRead(int64_t revision, bool allow_stale) const;
   // Runs a transaction whose comparisons come from AddCondition, and reports a failed condition as
-  // an error. The `lease` of its puts is a TTL.
+  // an error. The `lease` field of each put holds a TTL in seconds, not a lease ID.
   void Commit(const Call& call, etcdserverpb::TxnRequest txn, Done<etcdserverpb::TxnResponse> done);
   // Sends the first responses of a watch. Returns the revision after which its changes begin.
   Task<Revision> BeginWatch(const Call& call, kvd::v1::WatchRequest request,

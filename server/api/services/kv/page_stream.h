@@ -18,21 +18,22 @@ namespace kv::api {
 
 // `shape(page, revision, last)` builds the message for a page. All pages are read at one revision,
 // and only the last has a header. The caller must finish the stream with the returned status.
-// For `with_leases`, see RangePages::IncludeLeases.
+// `with_leases` makes a keys_only read report the keys' leases, which etcd omits.
 template <typename Response, typename Shape>
 Task<> KvService::SendPages(const Call& call, etcdserverpb::RangeRequest request, Shape shape,
                             Writer<Response>* writer, bool with_leases) {
   parts_.metrics.CountRange();
   if (!request.serializable()) CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));
   HeldMemory held(call.memory);
-  const ShouldContinue* should_continue = nullptr;  // Updated by `read` for each page.
+  // `pages` outlives each call of `read`, so it reaches the current callback through this pointer.
+  const ShouldContinue* should_continue = nullptr;
   std::unique_ptr<RangePages> pages;
   ReadScheduler::Request read_request = ReadScheduler::Long(call);
   const auto read = [&](const ShouldContinue& current) -> absl::StatusOr<Response> {
     should_continue = &current;
     if (call.require_leader && parts_.context.LeaderLost()) return ToStatus(Error::kNoLeader);
-    // The scheduler may run the read of the first page twice, so that read always starts over.
-    // `known_bytes` is set only for later pages.
+    // The scheduler may run the read of the first page twice, so discard any earlier attempt. The
+    // first page is the one for which `known_bytes` is not set yet.
     if (!read_request.known_bytes) pages = nullptr;
     absl::StatusOr<std::unique_ptr<RangePages>> opened = std::move(pages);
     if (*opened == nullptr) {

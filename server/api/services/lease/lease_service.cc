@@ -31,7 +31,7 @@ constexpr int64_t kLeasesForReadersMax = 10'000;
 constexpr int64_t kLeaseCost = 64;
 // A keep-alive stream stops reading while this many requests are pending.
 constexpr size_t kPendingRenewalsMax = 4096;
-// The memory of a pending renewal, in its stream and in the LeaseManager.
+// The memory that a pending renewal uses in its stream and in the LeaseManager together.
 constexpr size_t kPendingRenewalBytes = 128;
 // One call of Authorize stops after this many leases, or after kPermissionCheckTimeSlice.
 constexpr size_t kPermissionChecksMax = 256;
@@ -79,7 +79,8 @@ class KeepAliveStream final : public WaitingCall,
     // The revision for the response header. As in etcd, it is read before renewing, so that it
     // precedes the lease's expiry.
     Revision revision = 0;
-    uint64_t users_revision = 0;  // See LeaseClient. Read before the permission check.
+    // The auth revision before the permission check. A leader with a newer one checks again.
+    uint64_t users_revision = 0;
     int64_t ttl = 0;
   };
 
@@ -94,6 +95,7 @@ class KeepAliveStream final : public WaitingCall,
       if (!writing_ && renewed_ > 0) WriteNext();
       if (!reading_ && !final_status_ && pending_.size() < kPendingRenewalsMax) ReadNext();
       if (!authorizing_ && authorized_ < pending_.size()) AuthorizeNext();
+      // If no batch is in flight, start one from the authorized requests that are not renewed yet.
       if (renewing_ == 0) {
         renewing_ = std::min(authorized_ - renewed_, batch_max_);
         for (size_t i = 0; i < renewing_; ++i) batch.push_back(pending_[renewed_ + i].id);
@@ -132,6 +134,7 @@ class KeepAliveStream final : public WaitingCall,
       const MutexLock lock(mutex_);
       reading_ = false;
       if (final_status_) return;
+      // An unrestricted user needs no permission check, but requests must be authorized in order.
       if (unlimited && authorized_ == pending_.size()) ++authorized_;
       pending_.push_back({.id = id, .revision = revision, .users_revision = users_revision});
     }
@@ -188,7 +191,8 @@ class KeepAliveStream final : public WaitingCall,
     {
       const MutexLock lock(mutex_);
       for (const auto& seconds : answer.seconds) pending_[renewed_++].ttl = seconds.value_or(0);
-      // If the leader renewed only N leases of the batch, limit the next batch to 2 * N.
+      // The leader may renew just the first N leases of a batch. The others are sent again, so
+      // limit the next batch to 2 * N.
       const bool partial = answer.seconds.size() < renewing_;
       renewing_ = 0;
       batch_max_ = partial ? 2 * answer.seconds.size() : kPendingRenewalsMax;
@@ -247,7 +251,7 @@ class KeepAliveStream final : public WaitingCall,
   bool ended_ ABSL_GUARDED_BY(mutex_) = false;
 };
 
-// Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. This is a long read.
+// Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. Runs on the ReadScheduler.
 absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, int64_t lease,
                                const ShouldContinue& should_continue, std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
@@ -269,6 +273,7 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   });
 }
 
+// `continues` means that an earlier command for this revoke has deleted only some of the keys.
 std::string RevokeCommand(const etcdserverpb::LeaseRevokeRequest& request, bool continues) {
   constexpr auto kKind = kvd::internal::LEASE_REVOKE;
   if (!continues) return EncodeCommand(kKind, request.SerializeAsString()) + EncodeAuthorized();
@@ -280,7 +285,8 @@ std::string RevokeCommand(const etcdserverpb::LeaseRevokeRequest& request, bool 
 absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal& principal) {
   const Permissions permissions = parts.context.PermissionsOf(principal);
   if (permissions.unlimited()) return absl::OkStatus();
-  RETURN_IF_ERROR(permissions.CheckUser());  // Locks and elections grant leases too.
+  // Check the user here, because locks and elections call Grant directly, without the middleware.
+  RETURN_IF_ERROR(permissions.CheckUser());
   const int64_t owned = parts.store.mvcc()->CountLeasesOf(principal.user);
   // Leases without an owner count too, because this user might have created them before
   // authentication was enabled.
@@ -288,16 +294,17 @@ absl::Status CheckLeaseLimits(const LeaseService::Parts& parts, const Principal&
       owned + parts.store.mvcc()->CountLeasesOf("") >= kLeasesForReadersMax) {
     return ToStatus(Error::kTooManyRequests);
   }
-  // The state machine enforces this limit too. Checking here keeps a flood out of the log.
+  // The state machine also enforces the user's share, but checking here keeps a flood of failing
+  // grants out of the log.
   return CheckLeaseShare(principal.user, owned, CountClientLeases(*parts.store.mvcc()));
 }
 
 // Lists the leases of a non-root user, ordered by ID. A lease without an owner is listed if it has
-// keys and the user may read them all. This is a long read.
+// keys and the user may read them all. Runs on the ReadScheduler.
 absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
     const LeaseService::Parts& parts, const Principal& principal,
     const ShouldContinue& should_continue) {
-  constexpr size_t kPageLeases = 1000;  // Writes wait while the store copies a page.
+  constexpr size_t kPageLeases = 1000;  // Small, because copying a page blocks writes.
   const View view = parts.store.Latest();
   const Permissions permissions(parts.store.users(), principal,
                                 std::bind_front(&View::FindAttached, &view));
@@ -348,6 +355,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     // As in etcd, an id that the server chooses is positive. It must not be predictable, because
     // any user who knows the id of a lease without keys can revoke it, or attach a key to it.
     if (server_chooses_id) request.set_id(static_cast<int64_t>(parts_.runtime.Random() >> 1));
+    // Pick another ID if this one is reserved for the leases that implement key TTLs.
     if (IsTtlLease(request.id())) continue;
     auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
         call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
@@ -378,8 +386,9 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
   }
   const bool supports_continuation = parts_.store.cluster_version() >= kEndedLeaseVersion;
   for (bool first = true;; first = false) {
-    // The leader also deletes the remaining keys, so the ID might be reused between iterations.
-    // Mark later commands as continuations, so that they can't revoke a new lease.
+    // A lease with many keys takes several commands to revoke. The leader deletes the remaining
+    // keys too, so it may finish first and free the ID for reuse. Mark the later commands as
+    // continuations, so that they can't revoke a new lease with that ID.
     const std::string command =
         RevokeCommand(request, /*continues=*/!first && supports_continuation);
     auto response =
@@ -416,7 +425,8 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   std::optional<int64_t> seconds;  // Empty for an unknown lease.
   const std::optional<Lease> applied = parts_.store.mvcc()->FindLease(id);
   if (applied && IsOpenTtlLease(*applied)) {
-    // Its TTL hasn't started, and the leader may not have applied the put that created it.
+    // The lease is shared by keys with a TTL (kv/ttl_leases.h), and its countdown hasn't started.
+    // Don't ask the leader, which may not have applied the put that created the lease yet.
     seconds = applied->ttl;
   } else {
     const LeaseResult remaining = co_await Await<LeaseResult>(
@@ -459,7 +469,7 @@ Task<Encoded<etcdserverpb::LeaseLeasesResponse>> LeaseService::Leases(
   const auto ids = co_await Await<std::vector<int64_t>>(
       [&](auto done) { parts_.leases.InOrder(std::move(done)); });
   const HeldMemory held(call.memory, ids.size() * sizeof(int64_t));
-  // Hold the ticket until the response, so that concurrent calls don't each keep a copy of the IDs.
+  // `ticket` stays held until the response is built, so only one call at a time keeps all the IDs.
   const auto list =
       [&](const ShouldContinue&) -> absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> {
     // Check again, because the user might have lost the root role while the call waited.

@@ -41,9 +41,9 @@ TxnRequest IfStillLeader(const LeaderKey& leader) {
 
 }  // namespace
 
-// One Observe stream. It finds the leader, or waits for one, then watches the leader's key until it
-// is deleted, and starts again. These steps run one after the other; only End and OnWritten may run
-// at any time. The send queue holds at most one batch of watch events.
+// One Observe stream. It finds the election's leader, or waits for one, then watches the leader's
+// key until it is deleted, and starts again. These steps run one after the other; only End and
+// OnWritten may run at any time. The send queue holds at most one batch of watch events.
 class ElectionService::Observer final : public WaitingCall,
                                         public KeyListener,
                                         public std::enable_shared_from_this<Observer> {
@@ -101,12 +101,14 @@ class ElectionService::Observer final : public WaitingCall,
       SendLeader(store, std::move(kv));
       return true;
     }
+    // The first candidate has appeared, so replace the prefix watch with a watch on its key.
     const std::string key = kv.key();
     SendLeader(event.revision(), std::move(kv));
     WatchLeader(key, event.revision());
     return false;
   }
   void OnLost(absl::Status why) override {
+    // `why` is OK if the watch fell behind a compaction, in which case the stream starts over.
     if (!why.ok()) return EndEarly();
     LookUp();
   }
@@ -187,7 +189,8 @@ class ElectionService::Observer final : public WaitingCall,
   const Call call_;
   const std::string prefix_;
   const HeldMemory own_memory_{call_.memory, kObserverBytes + 4 * prefix_.size()};
-  bool has_leader_ = false;  // Needs no mutex, because only one step runs at a time.
+  // Whether the watch is on a leader's key. Needs no mutex, because only one step runs at a time.
+  bool has_leader_ = false;
 
   std::atomic<bool> full_ = false;  // Whether responses are queued. Written under mutex_.
 

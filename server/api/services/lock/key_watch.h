@@ -14,9 +14,10 @@ class KeyListener {
   virtual ~KeyListener() = default;
   virtual bool full() const { return false; }  // True pauses the delivery of events.
   virtual bool HasRoom(size_t /*bytes*/) const { return true; }  // See WatchSink.
-  // Returns false to end the watch.
+  // `store` is the revision to put in a response header. Returns false to end the watch.
   virtual bool OnEvent(Revision store, const SharedEvent& event) = 0;
-  // Called when the watch fails. `why` is OK after a compaction: reread the keys and watch again.
+  // Called when the watch ends early. If a compaction ended it, `why` is OK, and the listener
+  // should read the keys again and start a new watch.
   virtual void OnLost(absl::Status why) = 0;
 };
 

@@ -48,7 +48,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
 
   Task<QueueEntry> Run() {
     if (IsTtlLease(request_.lease)) {
-      // The lease identifies the holder, so all clients that share it would hold the lock at once.
+      // Reject a lease that is shared by keys with a TTL. The lease identifies the lock's holder,
+      // so all clients that share it would hold the lock at once.
       CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_));
       if (parts_.context.HasTtlLease(request_.lease)) {
         co_return absl::FailedPreconditionError(
@@ -63,14 +64,15 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       co_return absl::CancelledError();
     }
     const absl::StatusOr<RangeResponse> own = co_await WaitUntilFirst();
-    // As in etcd, an error deletes the key for a lock, but not for an election.
+    // End deletes the client's key. As in etcd, an error does that for a lock, but not an election.
     if (!own.ok() && is_lock()) End(own.status());
     CO_RETURN_IF_ERROR(own.status());
     if (own->kvs().empty() || own->kvs(0).create_revision() != entry_.revision)
       co_return KeyLostError();
-    // Reclaim the key if another attempt has claimed it since, because the client might have
-    // abandoned that attempt, which would then delete the key. Don't update claimed_at_, because
-    // the other attempt might also have succeeded.
+    // A retry of this request may have claimed the key meanwhile (see lock_queue.h), and would
+    // delete it if the client abandoned that retry. Claim the key back to prevent this. Keep the
+    // old claimed_at_, so that this attempt can't delete the key either: the retry may have won the
+    // lock.
     if (own->kvs(0).mod_revision() != claimed_at_) {
       CO_ASSIGN_OR_RETURN(const TxnResponse claim,
                           co_await parts_.inner.Txn(call_, Claim(/*keeps_value=*/true)));
@@ -81,8 +83,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   }
 
   void Respond(absl::StatusOr<QueueEntry> entry) {
-    // Check the lease too, because a lease with very many keys ends a moment before all its keys
-    // are deleted.
+    // Fail if the lease has ended. The client's key can outlive it briefly, because a lease with
+    // very many keys is deleted in several steps.
     if (entry.ok() && parts_.context.LeaseHasEnded(entry->lease)) return End(KeyLostError());
     Finish(std::move(entry), OwnKey::kKeep);
   }
@@ -91,7 +93,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
  private:
   enum class OwnKey : uint8_t { kKeep, kDelete };
 
-  // Creates the key NAME/LEASE, or claims it if it exists. Yields whether it is first in the queue.
+  // Creates the key NAME/LEASE, or claims it if an earlier attempt of this request has created it.
+  // Returns whether the key is first in the queue.
   Task<bool> Enqueue() {
     entry_.key = fmt::format("{}{:x}", prefix_, entry_.lease);
     while (!ended()) {
@@ -104,12 +107,13 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       claimed_at_ = created.header().revision();
       entry_.revision = claimed_at_;
       if (created.succeeded()) co_return IsFirst(created);
+      // The key exists already, so it keeps its position in the queue.
       const mvccpb::KeyValue& own = created.responses(0).response_range().kvs(0);
       entry_.revision = own.create_revision();
       const bool keeps_value = is_lock() || own.value() == request_.value;
       if (keeps_value && IsFirst(created)) {
-        // If the key was first in the queue when it was created, no attempt will ever delete it. It
-        // then needs no claim, so leave it unchanged, as etcd does.
+        // Only an attempt that has to wait ever deletes the key. So if the key was first in the
+        // queue from its creation, it needs no claim and stays unchanged, as in etcd.
         RangeRequest at_creation = NewestBefore(prefix_, entry_.revision);
         at_creation.set_revision(entry_.revision);
         const auto older = co_await parts_.inner.Range(call_, std::move(at_creation));
@@ -128,7 +132,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     co_return absl::CancelledError();
   }
 
-  // Waits until no older key exists. Then reads the client's key, whose lease may have expired.
+  // Waits until no older key exists. Then reads the client's own key, which is missing if its lease
+  // has expired meanwhile.
   Task<RangeResponse> WaitUntilFirst() {
     while (true) {
       if (ended()) co_return absl::CancelledError();
@@ -142,8 +147,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     co_return co_await parts_.inner.Range(call_, std::move(own));
   }
 
-  // Yields a watch for the deletion of the next older key, if there is such a key. This is a
-  // coroutine of its own, so that the key's value is freed before the wait.
+  // Returns a watch for the deletion of the next older key, if there is such a key. This is a
+  // separate coroutine, so that the key's value is freed before the wait.
   Task<std::optional<WatchSpec>> FindPredecessor() {
     CO_ASSIGN_OR_RETURN(const RangeResponse older,
                         co_await parts_.inner.Range(call_, NewestBefore(prefix_, entry_.revision)));
@@ -183,6 +188,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     if (keeps_value) put.clear_value();
     return txn;
   }
+  // Whether the client's key is the oldest. The transaction's second operation must be OldestUnder.
   bool IsFirst(const TxnResponse& response) const {
     return response.responses(1).response_range().kvs(0).create_revision() == entry_.revision;
   }
@@ -228,6 +234,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     return call;
   }
 
+  // Deletes the client's key, unless another attempt has claimed it since. During shutdown the key
+  // stays, so that the client keeps its position when it retries on another member.
   void DeleteKey() {
     if (parts_.context.stopping()) return;
     TxnRequest txn = IfPutAt(entry_.key, claimed_at_);

@@ -44,7 +44,7 @@ struct LockParts {
   WatchHub& hub;
 };
 
-// See Writer::OnCancel.
+// Registers `gone` to be called if the client cancels or disconnects, like Writer::OnCancel.
 using OnClientGone = std::function<void(absl::AnyInvocable<void() &&> gone)>;
 
 // Enqueues the client and calls `done` when it reaches the head of the queue. A lease has at most

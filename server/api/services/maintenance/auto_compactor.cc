@@ -11,6 +11,7 @@ constexpr absl::Duration kRevisionModeInterval = absl::Minutes(5);
 
 }  // namespace
 
+// Returns the oldest revision to keep, or nullopt if the samples don't cover a full period yet.
 std::optional<int64_t> AutoCompactor::Target(absl::Duration now, int64_t revision) {
   if (policy_.period <= absl::ZeroDuration()) return revision - policy_.revisions;
   const absl::Duration sample_interval = std::min(policy_.period, kPeriodMax) / kSamplesPerPeriod;

@@ -16,7 +16,7 @@ namespace kv::api {
 struct AutoCompaction {
   // How long history is retained. A compaction runs every min(period, 1 hour).
   absl::Duration period = absl::ZeroDuration();
-  // Keeps this many revisions. Compacts every five minutes.
+  // How many revisions are retained. A compaction runs every five minutes.
   int64_t revisions = 0;
 };
 
@@ -24,9 +24,9 @@ class AutoCompactor {
  public:
   explicit AutoCompactor(AutoCompaction policy) : policy_(policy) {}
 
-  // To be called about once a second; `now` is Uptime. Returns the revision to compact at, if it is
-  // time to compact and this member is the leader.
   enum class Role { kLeader, kOther };
+  // Returns the revision to compact at, if it is time to compact and this member is the leader.
+  // Call it about once a second, with Runtime::Uptime() as `now`.
   std::optional<int64_t> Next(absl::Duration now, Role role, int64_t revision, int64_t compacted);
 
  private:

@@ -11,7 +11,7 @@ namespace kv::api {
 
 using kvd::v1::EraseResponse;
 
-// One Erase call. The methods that return a Step run on the loop and may block.
+// One Erase call. The methods that return a Step run on the Eraser's loop and may block.
 class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
  public:
   Erasure(Eraser& eraser, Call call, Writer<EraseResponse>* writer)
@@ -24,12 +24,14 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
       parts_.backend.AwaitCompacted(state_.compacted, std::move(done));
     };
     CO_RETURN_IF_ERROR(co_await Await<absl::Status>(compacted));
+    // PurgeLog returns null while the state machine or a follower still needs the entries.
     while (pass_ == nullptr) {
       CO_RETURN_IF_ERROR(co_await RunStep(&Erasure::AwaitReplication));
       auto pass = co_await Await<std::unique_ptr<PurgePass>>(
           [&](auto done) { parts_.replica.PurgeLog(state_.applied.index, std::move(done)); });
       pass_ = std::move(pass);
     }
+    // The first Purge rewrites the log. After OpenState, the second one rewrites the state.
     static constexpr Phase kRemainingPhases[] = {&Erasure::Purge,     &Erasure::AwaitBackup,
                                                  &Erasure::OpenState, &Erasure::Purge,
                                                  &Erasure::ListFiles, &Erasure::AwaitCopies};
@@ -52,7 +54,8 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     co_return absl::OkStatus();
   }
 
-  // Runs one step of `phase` and reports its progress to the client.
+  // Runs one step of `phase` and reports its progress to the client. Pauses first if the previous
+  // step was waiting for something.
   Task<> RunStep(Phase phase) {
     const auto post = [&](auto done) {
       eraser_.loop_->PostAfter(last_step_.awaited.empty() ? absl::ZeroDuration() : kPollInterval,
@@ -87,6 +90,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     return PurgeStep{.done = true};
   }
 
+  // Only reports what the log purge is waiting for. Run decides when the wait is over.
   Step AwaitReplication() {
     for (const raft::FollowerStatus& follower : parts_.replica.Status().followers) {
       if (follower.match < state_.applied.index)
@@ -111,13 +115,14 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     return pass_->Step(disk ? disk->spare() : UINT64_MAX);
   }
 
-  // Lists the existing copies of the state. Later copies are made from the purged state.
+  // Collects the state directories and temporary copies for AwaitCopies; later copies are made from
+  // the purged state and don't matter. Also reports set-aside directories, which are not erased.
   Step ListFiles() {
     const std::string& member = parts_.backend.data_dir();
     const std::vector<std::string> temporary = {member + "/outgoing", member + "/incoming"};
     std::vector<std::string> folders = {temporary[0], temporary[1], member,
                                         ParentDirectory(member)};
-    // After a migration from etcd, kvd's directory is next to etcd's.
+    // After a migration from etcd, kvd's directory is inside etcd's member/, so search that too.
     if (folders.back().ends_with("member/kvd")) folders.push_back(ParentDirectory(folders.back()));
     for (const std::string& folder : folders) {
       ASSIGN_OR_RETURN(const auto names, ListDirectory(parts_.backend.env(), folder));
@@ -138,7 +143,8 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     std::erase_if(copies_, [env = parts_.backend.env()](const std::string& path) {
       return !FileExists(env, path).value_or(true);
     });
-    if (copies_.size() <= 1) return PurgeStep{.done = true};  // The current state remains.
+    // One entry always remains, which is the directory of the current state.
+    if (copies_.size() <= 1) return PurgeStep{.done = true};
     return PurgeStep{.awaited = "the snapshot, backup or read that uses " + copies_.front()};
   }
 

@@ -1,9 +1,9 @@
 // Implements Admin.Erase, which physically removes compacted values from this member's live files.
 //
-// An erasure purges the log and the state (see PurgePass), then waits until the member's temporary
-// copies are deleted. If the state, another member or the backup still needs some data, it waits
-// and reports the reason to the client. Only one erasure runs at a time, and it is canceled when
-// its client disconnects. Thread-safe.
+// An erasure rewrites the files of the log and the state (see PurgePass), then waits until the
+// member's temporary copies are deleted. While the state machine, another member or the backup
+// still needs the old data, the erasure waits and tells the client why. Only one erasure runs at a
+// time, and it is canceled when its client disconnects. Thread-safe.
 #pragma once
 
 #include <functional>
@@ -23,7 +23,8 @@ class Eraser {
     Replica& replica;
     const KvStore& store;
     KvBackend& backend;
-    std::function<bool(Index)> journal_keeps;  // Optional. See backup::Journal::Keeps.
+    // Whether the continuous backup still holds an entry at or below this index. May be empty.
+    std::function<bool(Index)> journal_keeps;
   };
   explicit Eraser(Parts parts);
 

@@ -46,6 +46,8 @@ using OpenedFile = absl::StatusOr<std::unique_ptr<SnapshotFileSource>>;
 // SpaceGuard rejects writes.
 absl::Status CheckRoomToExport(DiskSpace disk, uint64_t backlog_bytes, uint64_t more_bytes) {
   constexpr uint64_t kMarginBytes = uint64_t{128} << 20;
+  // The SpaceGuard requires as much free space as kvd uses. New files count twice, because they
+  // both take free space and add to the used space.
   const uint64_t needed = disk.used + 2 * more_bytes + kMarginBytes;
   // As in the SpaceGuard, log entries kept for lagging members (the backlog) count as free space.
   if (disk.total() == 0 || disk.free + 2 * backlog_bytes > needed) return absl::OkStatus();
@@ -105,8 +107,8 @@ MaintenanceService::MaintenanceService(const Parts& parts)
 
 std::string MaintenanceService::SnapshotWarning() const {
   constexpr uint64_t kSortedInMemory = uint64_t{2} << 20;
-  // Estimate the size of the sorted copy, which omits large values. The check adds a 25% margin to
-  // give the operator time to act.
+  // An export in etcd's format sorts the keys in temporary files, without the large values.
+  // Estimate the size of those files, and add 25% below to give the operator time to act.
   const auto keys = static_cast<uint64_t>(parts_.store.applied_state().keys);
   const DiskSpace disk = parts_.space.disk();
   const uint64_t bytes =
@@ -128,7 +130,8 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
   response.set_version(std::string(kApiVersion));
   response.set_dbsize(bytes);
   response.set_leader(parts_.replica.leader());
-  response.set_raftindex(std::max(replica.commit, state.applied.index));  // `replica` may be stale.
+  // `replica` is a cached status, so its commit index may lag behind the applied index.
+  response.set_raftindex(std::max(replica.commit, state.applied.index));
   response.set_raftterm(parts_.replica.term());
   response.set_raftappliedindex(state.applied.index);
   if (response.leader() == 0) response.add_errors(std::string(Error::kNoLeader.text));
@@ -211,8 +214,9 @@ void MaintenanceService::Snapshot(const Call& call, etcdserverpb::SnapshotReques
 
 Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
     const Call& call, etcdserverpb::MoveLeaderRequest request) {
-  // Unlike in etcd, a follower forwards the request, because a client may reach only one member.
-  // The leader doesn't learn who asked, so authorize the caller here, against current auth state.
+  // Unlike in etcd, a follower forwards the request, because the client might be unable to reach
+  // the leader. The leader doesn't learn who asked, so authorize the caller here, after catching
+  // up.
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call, Need::kRoot));
   const MemberId target = request.targetid();
   if (!parts_.store.members().IsVoter(target)) co_return ToStatus(Error::kBadLeaderTransferee);

@@ -32,11 +32,11 @@ class MaintenanceService {
   Task<Encoded<etcdserverpb::AlarmResponse>> Alarm(const Call& call,
                                                    Received<etcdserverpb::AlarmRequest> request);
   Task<etcdserverpb::HashKVResponse> HashKv(const Call& call, etcdserverpb::HashKVRequest request);
-  // The same hash as HashKv, over all keys. A hash over the files would differ between members that
-  // hold the same keys.
+  // Returns the HashKv of the current revision. etcd hashes its whole database instead, but kvd's
+  // files differ even between members that hold the same keys.
   Task<etcdserverpb::HashResponse> Hash(const Call& call, etcdserverpb::HashRequest request);
-  // Does nothing: the store reclaims space automatically, and an erasure (eraser.h) takes much
-  // longer than the timeout of `etcdctl defrag`.
+  // Does nothing, because the store reclaims space automatically. Rewriting all files, as Erase
+  // does (eraser.h), would take much longer than the timeout of `etcdctl defrag`.
   void Defragment(const Call& call, etcdserverpb::DefragmentRequest request,
                   Done<etcdserverpb::DefragmentResponse> done);
   // Streams a snapshot file of this member's state, even on a learner or without a leader. It has

@@ -9,15 +9,16 @@ namespace kv::api {
 
 using etcdserverpb::SnapshotResponse;
 
-// One Snapshot call, which runs on the loop. The destructor ends the call if nothing else did.
+// One Snapshot call. Begin runs on the copier loop, and the sending runs on `loop`. The destructor
+// ends the call if it is still open.
 class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
  public:
   Stream(Loop* loop, Writer<SnapshotResponse>* writer, std::shared_ptr<Throttle> slots)
       : loop_(loop), writer_(writer), slots_(std::move(slots)) {}
   ~Stream() { End(ToStatus(Error::kStopped)); }
 
-  // Creates the snapshot on the copier loop, then starts sending it on the main loop. End releases
-  // `slot` after it has deleted the snapshot's files.
+  // Creates the snapshot, then starts sending it on `loop_`. `slot` is this call's place among the
+  // kStreamsMax running calls, or null if the client gave up waiting for one.
   void Begin(Throttle::Ticket slot, const Open& open, const Check& check) {
     slot_ = std::move(slot);
     if (slot_ == nullptr) return End(CanceledError());
@@ -54,6 +55,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
     });
   }
 
+  // Ends the call if no write completes during a whole kIdleTimeout period.
   void WatchProgress() {
     loop_->PostAfter(kIdleTimeout, [weak = weak_from_this(), before = writes_completed_] {
       const std::shared_ptr<Stream> self = weak.lock();
@@ -67,6 +69,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
 
   void End(absl::Status status) {
     if (writer_ == nullptr) return;
+    // This deletes the snapshot's files, so do it before the next call gets the slot.
     source_.reset();
     slot_.reset();
     std::exchange(writer_, nullptr)->Finish(std::move(status));
@@ -74,7 +77,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
 
   Loop* const loop_;
   Writer<SnapshotResponse>* writer_;       // Null after the stream has ended.
-  const std::shared_ptr<Throttle> slots_;  // It must outlive `slot_`.
+  const std::shared_ptr<Throttle> slots_;  // Held only so that it outlives `slot_`.
   Throttle::Ticket slot_;
   std::unique_ptr<SnapshotFileSource> source_;
   uint64_t writes_completed_ = 0;
@@ -94,6 +97,7 @@ void SnapshotStreams::Send(const Call& call, Writer<SnapshotResponse>* writer, C
                 check = std::move(check)](Throttle::Ticket slot) {
     stream->Begin(std::move(slot), open_, check);
   };
+  // With this cost, the throttle admits kStreamsMax calls at a time.
   slots_->Acquire(call, Throttle::kCostMax / kStreamsMax, OnLoop(to_copier_, std::move(begin)));
 }
 

@@ -34,7 +34,7 @@ class SnapshotStreams {
   SnapshotStreams(Runtime* runtime, Open open);
   ~SnapshotStreams();
 
-  // Streams a snapshot to `writer`. `check` also runs after the snapshot is taken.
+  // Streams a snapshot to `writer`. `check` is passed to Open, and runs once more before sending.
   void Send(const Call& call, Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
   // Ends all streams and rejects new ones. Waits for a running Open. Idempotent.
   void Stop();

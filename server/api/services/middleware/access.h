@@ -15,23 +15,28 @@ enum class Need {
   kAuthenticated,  // Any authenticated user may call the method.
   // The service checks the keys or names in the request (server/kv/permissions.h).
   kPermissions,
-  kUser,                       // Like kPermissions. Unlike in etcd, a certificate must name a user.
-  kPermissionsForEachMessage,  // Like kPermissions, but the stream itself is never rejected.
-  kObserver,                   // The user must have the role root or kvd:observer.
-  kRoot,                       // The user must have the role root.
+  // Like kPermissions, but unlike etcd it rejects a client certificate whose user doesn't exist.
+  kUser,
+  // Like kPermissions, but the service rejects individual requests instead of the whole stream.
+  kPermissionsForEachMessage,
+  kObserver,  // The user must have the role root or kvd:observer.
+  kRoot,      // The user must have the role root.
 };
 
 enum class ServedBy {
-  kVoters,   // Voters and standbys.
+  // Voters, and standbys (learners beyond the voter limit, which serve clients like followers).
+  kVoters,
   kMembers,  // All members, including learners.
-  kProcess,  // Any process, even a non-member. Ignores etcd's metadata, such as `hasleader`.
+  // Any kvd process, even one that is not a member. These methods ignore etcd's request metadata,
+  // such as `hasleader`.
+  kProcess,
 };
 
 struct AccessRule {
   std::string_view method;  // Service/Method, without the package.
   Need need;
-  // The text for the audit log (audit_log.h). If set, every call is logged. {name} expands to the
-  // request's field `name`. Never use a field that may contain a secret.
+  // Describes the call in the audit log (audit_log.h). If set, every call is logged. {name} expands
+  // to the request's field `name`. Never use a field that may contain a secret.
   std::string_view purpose = {};
   ServedBy served_by = ServedBy::kVoters;
 };
@@ -121,7 +126,8 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Auth/RoleRevokePermission", Need::kRoot,
      "revoke from role {role} the permission on key {key} with range end {range_end}"},
 
-    // A non-member has no users, so it enforces only kRoot, using the root password file.
+    // A process that is not a member has no user database. It enforces only Need::kRoot, by
+    // checking the password against --auth-root-password-file.
     {"Admin/NodeStatus", Need::kAuthenticated, {}, ServedBy::kProcess},
     {"Admin/RecoveryFacts", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},

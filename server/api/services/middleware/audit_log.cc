@@ -69,7 +69,8 @@ std::string FieldText(const google::protobuf::Message& message, const FieldDescr
   return fmt::format("[{}{}]", list, size > kAuditListMax ? ", ..." : "");
 }
 
-// Adds the text for each placeholder "{field}" of `purpose`, also from nested messages.
+// Maps each "{field}" placeholder in `purpose` to the value of that field, and adds it to `texts`.
+// Also looks for the fields in nested messages.
 void CollectFields(const google::protobuf::Message& message, std::string_view purpose,
                    std::map<std::string, std::string>& texts) {
   for (int i = 0; i < message.GetDescriptor()->field_count(); ++i) {
@@ -86,6 +87,7 @@ void CollectFields(const google::protobuf::Message& message, std::string_view pu
 // Fills the request's values into the method's purpose (access.h). Empty if there is no purpose.
 std::string PurposeOf(const Method& method, const google::protobuf::Message& request) {
   if (method.purpose().empty()) return {};
+  // Listing the alarms changes nothing, so it is not audited.
   const auto* alarm = dynamic_cast<const etcdserverpb::AlarmRequest*>(&request);
   if (alarm != nullptr && alarm->action() == etcdserverpb::AlarmRequest::GET) return {};
   std::map<std::string, std::string> texts;
@@ -103,6 +105,7 @@ AuditLog::AuditLog(Runtime* runtime, AuditFile file) : runtime_(runtime), file_(
 
 bool AuditLog::IsAudited(const Operation& operation) const {
   if (operation.writes() || read_ranges_.empty()) return operation.writes();
+  // A read is audited if its range overlaps an audited prefix.
   return std::ranges::any_of(read_ranges_, [read = operation.range()](const KeyRange& audited) {
     return audited.Contains(read.first) || read.Contains(audited.first);
   });
@@ -133,6 +136,8 @@ std::unique_ptr<AuditLog::Entry> AuditLog::Begin(const ClientName& client, const
 }
 
 void AuditLog::Finish(const Entry& entry, const absl::Status& status, const Response& response) {
+  // Write to --audit-log first, then to the process log. In the file, only rejections are
+  // rate-limited.
   if (!entry.fields.empty() && (!IsRejection(status) || RateAllows(rejections_))) {
     const bool shortened = IsRejection(status) && !entry.first_keys.empty();
     const bool has_message = status.ok() && response.type != nullptr;

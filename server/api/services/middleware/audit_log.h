@@ -29,9 +29,10 @@ namespace kv::api {
 
 // The --audit-log file. Its functions are thread-safe and do not block.
 struct AuditFile {
-  // Writes a line with the time and these fields (log_json.h). Unset without --audit-log.
+  // Writes a line with the time and these fields (log_json.h). Null if --audit-log is not set.
   std::function<void(std::string_view fields)> write = {};
-  std::function<uint64_t()> lost_lines = [] { return uint64_t{0}; };  // The total since startup.
+  // Returns how many lines could not be written since startup.
+  std::function<uint64_t()> lost_lines = [] { return uint64_t{0}; };
   std::vector<std::string> read_prefixes = {};
 };
 
@@ -39,24 +40,24 @@ class AuditLog {
  public:
   AuditLog(Runtime* runtime, AuditFile file);  // `runtime` must outlive the log.
 
-  // The audit lines of a call whose result isn't known yet: `text` for the process log, and the
-  // rest for --audit-log.
+  // The parts of a call's audit lines that can be prepared before its result is known.
   struct Entry {
-    std::string text;
-    std::string fields;
-    std::string keys;
+    std::string text;        // For the process log. Empty if the call is not logged there.
+    std::string fields;      // JSON for --audit-log: the client, the method and the action.
+    std::string keys;        // JSON for --audit-log: the keys that the call accesses.
     std::string first_keys;  // Logged instead of a long `keys` list if the call is rejected.
   };
   // Prepares the audit lines of a call for Finish. Returns null if the call is not audited.
   std::unique_ptr<Entry> Begin(const ClientName& client, const Method& method,
                                const google::protobuf::Message& request,
                                const Operations& operations) const;
-  // Finish logs `entry` with the call's result. For a stream, `response` is its first message.
+  // The encoded response to a call, or the first message of a stream.
   struct Response {
     const google::protobuf::Descriptor* type = nullptr;  // Null if there is no message.
     std::string_view bytes = {};
     bool streams = false;
   };
+  // Logs `entry` together with the call's result.
   void Finish(const Entry& entry, const absl::Status& status, const Response& response);
 
   // Logs a call that was rejected before its request was read, such as an unauthenticated one.
@@ -92,7 +93,7 @@ class AuditLog {
   Limit rejections_{.events = "refusals for --audit-log",
                     .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
   uint64_t lost_lines_ = 0;                             // The total that was last reported.
-  absl::Duration lost_at_ = -absl::InfiniteDuration();  // The time of the last report.
+  absl::Duration lost_at_ = -absl::InfiniteDuration();  // When `lost_lines_` was last reported.
 };
 
 }  // namespace kv::api

@@ -16,7 +16,8 @@ namespace {
 // connection arrive together, so most have the same token as the previous call.
 struct AcceptedToken {
   std::shared_ptr<const Users> users;  // The auth state in which the token was accepted.
-  absl::Time time;          // The entry is valid until this coarse clock ticks (a few ms).
+  // A reading of the coarse clock. The entry expires at its next tick, a few milliseconds later.
+  absl::Time time;
   ConnectionId connection;  // Compared first, to prevent timing attacks on `token`.
   std::string token;
   Principal principal;
@@ -24,7 +25,8 @@ struct AcceptedToken {
 thread_local AcceptedToken last_accepted;
 
 uint64_t ClientIdOf(const std::string& user) {
-  // Setting these bits yields an IPv6 multicast network, which can't collide with a client address.
+  // Anonymous clients are identified by their IP address. With these bits set, a user's ID looks
+  // like an IPv6 multicast network, so it can't collide with the ID of an anonymous client.
   constexpr uint64_t kNoAddress = 0xff00'0000'0000'00ff;
   return std::hash<std::string>()(user) | kNoAddress;
 }
@@ -33,7 +35,7 @@ void SetClientOfConnection(const Call& call, uint64_t client) {
   if (const auto memory = call.memory.lock()) memory->connection->SetClient(client);
 }
 
-// Attributes the call and its connection to the call's user in all budgets and queues.
+// Makes memory budgets and queues charge the call and its connection to the call's user.
 void AttributeToUser(Call& call) {
   const uint64_t user = ClientIdOf(call.principal.user);
   if (call.connection.client == user) return;
@@ -76,9 +78,9 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
     const uint64_t token_revision = call.principal.user.empty()
                                         ? auth::TokenProvider::RevisionOf(call.token)
                                         : call.principal.revision;
-    // This member is behind if the token has a newer auth revision. If authentication is still
-    // disabled on this member, an equal revision also means that it is behind, because AuthEnable
-    // does not raise the revision.
+    // This member is behind if the token has a newer auth revision. While authentication is still
+    // disabled here, an equal revision counts as newer, because AuthEnable doesn't raise the
+    // revision. ServiceAccount tokens have no revision.
     behind =
         token_revision != Principal::kByServiceAccount &&
         (users->enabled ? token_revision > users->revision : token_revision >= users->revision);
@@ -86,6 +88,7 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
     call.principal = {call.common_name, Principal::kByCertificate};
   }
   if (!users->enabled) {
+    // Nobody has to log in, so lift the limits on anonymous connections, keeping the client ID.
     if (call.anonymous) SetClientOfConnection(call, call.connection.client);
     return {parts_.context.CheckAuthReady(), behind};
   }
@@ -104,8 +107,8 @@ Authenticator::AuthResult Authenticator::Authenticate(Call& call, Need need) con
   return {permissions.CheckAuthenticated(), behind};
 }
 
-// Whether the call's invalid token might become valid once this member catches up. Unapplied
-// entries could record or extend the token, or add its user.
+// Whether the call's invalid token might become valid once this member catches up. Log entries that
+// it hasn't applied yet could register the token, extend its expiry, or add its user.
 bool Authenticator::MayHaveMissedToken(const Call& call) const {
   const std::string user =
       call.principal.user.empty() ? auth::TokenProvider::UserOf(call.token) : call.principal.user;
@@ -120,6 +123,7 @@ absl::Status Authenticator::Reauthenticate(Call& call, Need need,
   if (!caught_up.ok() && absl::IsUnauthenticated(status) && MayHaveMissedToken(call)) {
     return CannotVerify("this member cannot catch up with the leader");
   }
+  // Accept such a stream even with bad credentials, because the service checks each request on it.
   if (need == Need::kPermissionsForEachMessage && !undecided)
     return parts_.context.CheckAuthReady();
   return status;
@@ -134,6 +138,8 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
   };
 }
 
+// Decides whether to accept a request larger than kAnonymousBytesMax on a connection that hasn't
+// authenticated yet. Such a request needs valid credentials.
 void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
                                       RpcMethod::Checked done) const {
   if (rule.need() == Need::kNothing) {
@@ -156,9 +162,10 @@ void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<
 
 RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const {
   const Need need = rule.need();
-  // Treat Authenticate like a stream, because etcd's client calls it before opening a stream, with
-  // that stream's metadata.
+  // Admit treats Authenticate like a stream, because etcd's client calls it before opening a
+  // stream, with that stream's metadata.
   const bool for_stream = method.takes_stream || rule.full_name() == "Auth/Authenticate";
+  // The inner wrapper checks that this member is able to serve the call.
   method.start = [=, this, start = std::move(method.start)](auto call, std::string message) {
     absl::Status status = parts_.context.Admit(call->call(), rule.served_by(), for_stream);
     const bool uses_keys = need == Need::kPermissions || need == Need::kUser ||
@@ -182,6 +189,8 @@ RpcMethod Authenticator::Guard(const Method& rule, RpcMetrics* metrics, RpcMetho
     });
   };
   if (need == Need::kNothing) return method;
+  // The outer wrapper runs first and authenticates the call. If that fails or this member is
+  // behind, it catches up with the leader and tries once more.
   auto start = std::make_shared<decltype(method.start)>(std::move(method.start));
   method.start = [this, rule, need, metrics, start](auto call, std::string message) {
     const AuthResult first = Authenticate(call->call(), need);

@@ -33,13 +33,13 @@ class Authenticator {
   };
   explicit Authenticator(const Parts& parts) : parts_(parts) {}
 
-  // Wraps `method` with authentication. The wrapper sets Call::principal, and rejects the call
-  // unless the client has the permissions that `rule` requires and ServiceContext::Admit accepts
-  // it.
+  // Wraps `method` with authentication. The wrapper sets Call::principal, and starts the method
+  // only if the client has the permissions that `rule` requires and ServiceContext::Admit accepts
+  // the call.
   RpcMethod Guard(const Method& rule, RpcMetrics* metrics, RpcMethod method) const;
 
-  // Returns a predicate with which a stream checks whether its token has expired. It always returns
-  // false unless Principal::expires_with_token is set.
+  // Returns a predicate that tells a stream whether its token has expired. For a principal without
+  // Principal::expires_with_token, the predicate always returns false.
   std::function<bool()> TokenEnded(const Call& call) const;
 
  private:

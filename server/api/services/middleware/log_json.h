@@ -15,7 +15,8 @@ namespace kv::api {
 std::string BytesField(std::string_view name, std::string_view bytes);
 std::string ClientFields(const ClientName& client, std::string_view method);
 std::string OperationsField(const Operations& operations);
-// Returns the revision and the outcome of an encoded response. Does not decode its keys and values.
+// Returns the fields that summarize an encoded response: its revision, lease ID, number of deleted
+// keys and transaction branch. Skips the keys and values without decoding them.
 std::string ResponseFields(const google::protobuf::Descriptor& type, std::string_view response);
 
 }  // namespace kv::api

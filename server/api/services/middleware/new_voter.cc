@@ -10,12 +10,14 @@
 namespace kv::api {
 namespace {
 
-// How long a call waits for this learner's promotion. The leader promotes once a second.
+// How long a call waits for this learner's promotion. The leader looks for learners to promote once
+// a second.
 constexpr absl::Duration kPromotionTimeout = absl::Seconds(3);
 constexpr absl::Duration kPromotionPollInterval = absl::Milliseconds(50);
 
-// Wraps a call on a learner, intercepts kNotSupportedForLearner, and restarts the method after a
-// promotion. That is safe, because methods send this error before they read or write a message.
+// Wraps a call on a learner. If the method fails with kNotSupportedForLearner, the wrapper holds
+// the error back and restarts the method once this member has been promoted. Restarting is safe,
+// because methods send this error before they read or write a message.
 class LearnerCall final : public RpcCall, public std::enable_shared_from_this<LearnerCall> {
  public:
   LearnerCall(ServiceContext* context, std::shared_ptr<const RpcMethod> method,

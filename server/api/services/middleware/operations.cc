@@ -65,6 +65,7 @@ Operation ToOperation(const kvd::v1::WatchRequest& r) {
 Operation ToOperation(const kvd::v1::ScanRequest& r) {
   if (!r.has_span()) return OnPrefix(kRead, r.prefix());
   const std::string_view end = r.span().end();
+  // An empty end means "no upper bound", which etcd writes as "\0".
   return {kRead, r.span().first(), end.empty() ? std::string_view("\0", 1) : end};
 }
 
@@ -104,6 +105,7 @@ void List(const etcdserverpb::TxnRequest& txn, Operations& list) {
   }
 }
 
+// Returns the List overload for whichever of the request types has the descriptor `type`, or null.
 template <typename Request, typename... Others>
 ListOperations Find(const google::protobuf::Descriptor* type) {
   if (type == Request::descriptor()) {

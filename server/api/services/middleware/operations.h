@@ -14,7 +14,7 @@ class Message;
 
 namespace kv::api {
 
-// One access to keys or to a lease. It points into its request, which must outlive it.
+// One access to keys or to a lease. Its strings point into the request, which must outlive it.
 struct Operation {
   enum class Kind { kRead, kCompare, kPut, kDelete, kGrant, kRevoke };
   Kind kind = Kind::kRead;
@@ -22,7 +22,8 @@ struct Operation {
   std::string_view range_end = {};  // Has the same meaning as in etcd's requests.
   bool prefix = false;              // The operation covers all keys that begin with `key`.
   int64_t lease = 0;
-  std::string_view branch = {};  // The branch of the outermost transaction: success or failure.
+  // "success" or "failure" if the operation is in that branch of the outermost transaction.
+  std::string_view branch = {};
 
   bool writes() const { return kind >= Kind::kPut; }
   KeyRange range() const;

@@ -20,8 +20,9 @@ class RequestTracer::Trace final : public CallTrace {
     operations.clear();
     if (method.list_operations != nullptr) method.list_operations(request, operations);
     audit_entry_ = tracer.parts_.audit->Begin(call.client(), method.method, request, operations);
-    writes_ = audit_entry_ && !audit_entry_->text.empty() &&
-              !method.streams;  // Admin changes are writes.
+    // An administrative change accesses no keys, but counts as a write. Only such calls, and the
+    // stream that downloads a backup, have a text for the process log.
+    writes_ = audit_entry_ && !audit_entry_->text.empty() && !method.streams;
     if (operations.empty()) return;
     const auto write = std::ranges::find_if(operations, &Operation::writes);
     writes_ = write != operations.end();
@@ -53,6 +54,7 @@ class RequestTracer::Trace final : public CallTrace {
   }
 
  private:
+  // Records a "too many requests" error, with the name of the limit that the client has hit.
   void ReportRejection() const {
     const std::string_view method = method_.method.full_name();
     const std::string limit = fmt::format("{}waiting calls of {}",
@@ -67,7 +69,8 @@ class RequestTracer::Trace final : public CallTrace {
 
   void AddToSpan(const absl::Status& status, std::string_view message, absl::Duration took) {
     sampled_bytes_ += message.size();
-    if (method_.streams && !message.empty()) return;  // The span of a stream ends with its status.
+    // A stream's span stays open until the final status, which comes without a message.
+    if (method_.streams && !message.empty()) return;
     sampled_ = false;
     tracer_.parts_.spans->Add({.parent = call_.trace_parent,
                                .method = method_.span_name,
@@ -93,6 +96,7 @@ class RequestTracer::Trace final : public CallTrace {
       suppressed = std::exchange(tracer_.suppressed_, 0);
     }
     const std::string_view method = method_.method.full_name();
+    // Any time that no measured phase accounts for is reported as queueing.
     const float queue_ms = std::max(
         total_ms - phases.log_ms - phases.followers_ms - phases.apply_ms - phases.read_ms, 0.0F);
     std::string text = fmt::format(

@@ -41,7 +41,8 @@ class RequestTracer {
     std::function<absl::Time()> now = {};
     SpanSink* spans = nullptr;  // Null if distributed tracing is off.
   };
-  // A request is slow if it takes longer than `slow`, unless its method is not timed (access.h).
+  // A request is slow if it takes longer than `slow`. Streams and kUntimedMethods (access.h) never
+  // count as slow.
   RequestTracer(Parts parts, absl::Duration slow)
       : parts_(std::move(parts)), slow_threshold_(slow) {}
 

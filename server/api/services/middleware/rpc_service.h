@@ -25,15 +25,16 @@ using AccessGuard = std::function<RpcMethod(const Method&, RpcMetrics*, RpcMetho
 // Ends a call that an AccessGuard has rejected, and counts it in `metrics`.
 void RejectCall(RpcCall& call, RpcMetrics* metrics, absl::Status status);
 
-// One protobuf service. Adds its methods to `methods`.
+// Registers the methods of one protobuf service in the dispatch table `methods`.
 class RpcService {
  public:
   // `tracer` must outlive the methods.
   RpcService(const google::protobuf::ServiceDescriptor* descriptor, Runtime* runtime,
              Metrics* metrics, RpcMethods* methods, AccessGuard guard, RequestTracer* tracer);
 
-  // The Add functions register a member function of `service` as the handler of `method`. Its
-  // streaming type must match the .proto file. `service` must outlive the registered methods.
+  // The Add functions register a member function of `service` as the handler of `method`. Use the
+  // one that matches the method's streaming type in the .proto file. `service` must outlive the
+  // registered methods.
   template <typename Service, typename Request, typename Response>
   void AddUnary(const Method& method, Service* service,
                 void (Service::*function)(const Call&, Request, Done<Response>)) {
@@ -42,7 +43,8 @@ class RpcService {
         Unary<Value, Response>(runtime_, MetricsOf(method), std::bind_front(function, service),
                                TraceOf<Value>(method)));
   }
-  // The Call is valid until the coroutine ends. The coroutine must take the request by value.
+  // Registers a coroutine, which must take the request by value. The Call stays valid until the
+  // coroutine ends.
   template <typename Service, typename Request, typename Response>
   void AddUnary(const Method& method, Service* service,
                 Task<Response> (Service::*coroutine)(const Call&, Request)) {
@@ -84,6 +86,7 @@ class RpcService {
       if constexpr (std::is_base_of_v<google::protobuf::Message, Request>) {
         return tracer->Begin(*traced, call, request, bytes);
       } else {
+        // The request is a Received<Message>, which holds the parsed message and its encoding.
         return tracer->Begin(*traced, call, request.message, bytes);
       }
     };

@@ -33,11 +33,13 @@ constexpr size_t kFullBytes = size_t{64} << 10;
 constexpr size_t kResumeBytes = size_t{16} << 10;
 // The queue's size is charged to the memory budget in multiples of this, to make updates rare.
 constexpr size_t kChargeStepBytes = size_t{4} << 10;
-// The memory used by a watcher in the hub, excluding two copies of its range.
+// The memory that a watcher uses in the hub, in addition to the two copies of its key range.
 constexpr size_t kWatcherBytes = 512;
 // A fragment may exceed the maximum request size by this much, as in etcd.
 constexpr size_t kFragmentOverhead = size_t{512} << 10;
-constexpr size_t kSharedBytesMin = size_t{16} << 10;  // Smaller batches are cheaper to copy.
+// Streams share the encoding of a batch of events from this size up. Smaller batches are cheaper to
+// copy.
+constexpr size_t kSharedBytesMin = size_t{16} << 10;
 constexpr int64_t kNoId = -1;
 constexpr double kProgressJitter = 0.1;
 constexpr absl::Duration kNativeProgressInterval = absl::Seconds(5);
@@ -108,7 +110,7 @@ void FillNativeEvent(const SharedEvent& change, kvd::v1::Event& event) {
 
 }  // namespace
 
-// The sending side of a watch stream in either API: its send queue and its lifetime.
+// The send queue and the lifetime of a watch stream, for both etcd's API and kvd.v1.
 class WatchService::Sender : public WaitingCall,
                              public WatchSink,
                              public std::enable_shared_from_this<Sender> {
@@ -169,7 +171,8 @@ class WatchService::Sender : public WaitingCall,
     if (queued_bytes_ >= kFullBytes) full_ = true;
   }
 
-  // Records a response in the statistics, which attribute all of it to one sampled event's key.
+  // Counts a response in the activity statistics. All of its events and bytes are attributed to the
+  // key of one sampled event.
   void CountEvents(std::span<const SharedEvent* const> events, Revision revision, size_t bytes) {
     const SharedEvent* const sampled = events[static_cast<size_t>(revision) % events.size()];
     parts_.activity.Count(ActivityRecorder::Kind::kEvent, client(), sampled->key(), events.size(),
@@ -194,7 +197,8 @@ class WatchService::Sender : public WaitingCall,
   void Write(Response response) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
     writing_ = true;
     writer_->Write(std::move(response), [self = shared_from_this()](bool taken) {
-      if (taken) self->OnWritten();  // Otherwise OnCancel ends the stream.
+      // If the write failed, the client is gone and the OnCancel callback ends the stream.
+      if (taken) self->OnWritten();
     });
   }
 
@@ -225,7 +229,8 @@ class WatchService::Sender : public WaitingCall,
   Writer<Response>* const writer_ ABSL_PT_GUARDED_BY(mutex_);  // Valid until Finish.
   bool writing_ ABSL_GUARDED_BY(mutex_) = false;
   std::deque<Response> send_queue_ ABSL_GUARDED_BY(mutex_);
-  size_t unshared_bytes_ ABSL_GUARDED_BY(mutex_) = 0;  // `queued_bytes_` without the shared tails.
+  // The part of `queued_bytes_` that is not shared with other streams (see Response::tail).
+  size_t unshared_bytes_ ABSL_GUARDED_BY(mutex_) = 0;
 };
 
 // A stream of etcdserverpb.Watch, on which the client creates and cancels watchers.
@@ -240,7 +245,8 @@ class WatchService::Stream final : public Sender {
     const MutexLock lock(mutex_);
     if (ended_) return;
     reader_->Read([self = Self()](std::optional<Request> request) {
-      // A client may close its side and still receive events. OnCancel reports a disconnect.
+      // No request means that the client has closed its side. Keep the stream open, because it may
+      // still receive events. If it has disconnected, the OnCancel callback ends the stream.
       if (request) self->OnRequest(*request);
     });
   }
@@ -278,7 +284,8 @@ class WatchService::Stream final : public Sender {
     Send(std::move(response), revision);
   }
 
-  // Sends the events in one response, or in fragments of etcd's size if the client asked for them.
+  // Sends the events in one response. If the client asked for fragments, splits them at the same
+  // size as etcd does.
   void OnEvents(const WatchEvents& batch) override {
     WatchResponse header;
     header.set_watch_id(batch.id);
@@ -294,8 +301,8 @@ class WatchService::Stream final : public Sender {
       const std::span events = rest.first(count);
       rest = rest.subspan(count);
       header.set_fragment(!rest.empty());
-      // Give a fragment the revision of its last event, so that its header is not ahead of unsent
-      // events.
+      // Every fragment but the last carries the revision of its own last event, so that its header
+      // is not ahead of the events that are still to be sent.
       Response response{
           EncodeAt(header, rest.empty() ? batch.revision : events.back()->revision())};
       AddEvents(events, batch.previous, bytes, response);
@@ -307,6 +314,7 @@ class WatchService::Stream final : public Sender {
   void Handled() override {
     {
       const MutexLock lock(mutex_);
+      // While the send queue is full, don't read the next request. OnResumed reads it later.
       if (full()) {
         reads_on_resume_ = true;
         return;
@@ -326,6 +334,7 @@ class WatchService::Stream final : public Sender {
     ReadNext();
   }
 
+  // `allowed` is only for the audit log, because the hub does its own permission check.
   void CreateWatcher(WatchSpec spec, const AuditLog::Entry* entry) {
     const absl::Status allowed =
         spec.token_expired ? ToStatus(Error::kInvalidAuthToken)
@@ -348,9 +357,13 @@ class WatchService::Stream final : public Sender {
         if (parts_.context.PermissionsOf(principal_).CheckRead(spec.range).ok()) {
           return CreateWatcher(std::move(spec), entry.get());
         }
+        // The permission may have been granted in an entry that this member hasn't applied yet, so
+        // catch up before deciding.
         return parts_.context.CatchUp([self = Self(), entry = std::move(entry),
                                        spec = std::move(spec)](const absl::Status&) mutable {
-          const MutexLock lock(self->mutex_);  // Blocks End, so the hub stays alive.
+          // The hub is alive until the stream has ended, and holding the lock keeps End from
+          // running.
+          const MutexLock lock(self->mutex_);
           if (!self->ended_) self->CreateWatcher(std::move(spec), entry.get());
         });
       }
@@ -371,7 +384,8 @@ class WatchService::Stream final : public Sender {
   }
   void Send(WatchResponse response, Revision revision) { Enqueue({EncodeAt(response, revision)}); }
 
-  // Appends the encoded `events` to the response. `bytes` is their approximate size.
+  // Appends the encoded `events` to the response. `bytes` is their approximate size, and `previous`
+  // is the watcher's prev_kv. A large batch is encoded once and shared by all watchers that get it.
   void AddEvents(std::span<const SharedEvent* const> events, bool previous, size_t bytes,
                  Response& response) {
     const auto append = [&](std::string& encoded) {
@@ -408,7 +422,8 @@ class WatchService::NativeStream final : public Sender {
       : Sender(parts, call, /*ends_without_leader=*/true, writer) {}
 
   void CreateWatcher(WatchSpec spec) {
-    const MutexLock lock(mutex_);  // Blocks End, so the hub stays alive.
+    // The hub is alive until the stream has ended, and holding the lock keeps End from running.
+    const MutexLock lock(mutex_);
     if (!ended_) parts_.hub.CreateWatcher(id_, std::move(spec));
   }
 
@@ -425,7 +440,8 @@ class WatchService::NativeStream final : public Sender {
   void OnEvents(const WatchEvents& batch) override { Send(batch.events, batch.revision); }
 
  private:
-  // Reports invalid credentials in preference to `status`, so that the client authenticates again.
+  // Ends the stream with `status`. If the client's credentials have become invalid, reports that
+  // instead, so that the client authenticates again.
   void Fail(const absl::Status& status) {
     absl::Status error = parts_.context.PermissionsOf(principal_).CheckAuthenticated();
     error.Update(status);
@@ -433,7 +449,7 @@ class WatchService::NativeStream final : public Sender {
   }
 
   void Send(std::span<const SharedEvent* const> events, Revision revision) {
-    // Verifying a token is too slow to do for every response.
+    // Check the token only periodically, because verifying it for every response would be too slow.
     if (const absl::Duration now = parts_.runtime.Uptime(); now >= next_token_check_) {
       next_token_check_ = now + kTokenCheckInterval;
       if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
@@ -471,6 +487,7 @@ void WatchService::SendChanges(const Call& call, KeyRange range, Revision after,
 }
 
 absl::Duration WatchService::WithJitter(absl::Duration interval) const {
+  // Convert 53 random bits to a number in [0, 1).
   const double random_fraction = static_cast<double>(parts_.runtime.Random() >> 11) * 0x1.0p-53;
   return interval + interval * kProgressJitter * random_fraction;
 }

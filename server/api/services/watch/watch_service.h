@@ -29,7 +29,8 @@ class Authenticator;
 class WatchService {
  public:
   using Request = etcdserverpb::WatchRequest;
-  using Response = PartlyShared<google::protobuf::Message>;  // The WatchResponse of either API.
+  // An encoded WatchResponse of etcd's API or of kvd.v1.
+  using Response = PartlyShared<google::protobuf::Message>;
 
   struct Parts {
     const Options& options;
@@ -55,7 +56,8 @@ class WatchService {
   // The most recently encoded large batch of events. One entry is enough, because the hub serves
   // the watchers of a range consecutively.
   struct LastBatch {
-    std::vector<std::pair<Revision, uint32_t>> changes;  // The revision and number of each event.
+    // Identifies each event by its revision and its position within that revision.
+    std::vector<std::pair<Revision, uint32_t>> changes;
     std::weak_ptr<const std::string> encoded;
   };
 
@@ -63,7 +65,8 @@ class WatchService {
   absl::Duration WithJitter(absl::Duration interval) const;
 
   const Parts parts_;
-  // Indexed by prev_kv. Only the hub's loop uses them.
+  // One batch encoded without previous values (prev_kv), and one with them. Only the hub's loop
+  // uses them.
   std::array<LastBatch, 2> last_batches_;
 };
 

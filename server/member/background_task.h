@@ -1,6 +1,6 @@
-// Optional work that runs for as long as a member's replica does, such as the upload of the
-// continuous backup (server/ops/backup). Node starts and stops the tasks of NodeConfig::tasks
-// without knowing what they do.
+// A BackgroundTask is optional work that runs as long as the member's replica does, such as
+// uploading the continuous backup (server/ops/backup). Node starts and stops the tasks in
+// NodeConfig::tasks without knowing what they do.
 #pragma once
 
 #include <functional>
@@ -19,7 +19,7 @@ namespace kv {
 // Thread-safe. Only Close may block.
 class BackgroundTask {
  public:
-  // What a task may use until its Close returns.
+  // The components that a task may use. They stay valid until its Close returns.
   struct Parts {
     Runtime& runtime;
     Replica& replica;
@@ -37,13 +37,14 @@ class BackgroundTask {
   // Called before an orderly stop. If the task has work to finish, it returns true and later calls
   // `done` on any thread. The node waits only briefly for that.
   virtual bool Finish(Loop::Task done) = 0;
-  // Stops the task. The replica may still call into it, so the node destroys it after the replica.
+  // Stops the task. The replica may still call its methods afterwards, so the node destroys the
+  // task only after the replica.
   virtual void Close() = 0;
 
   virtual void Describe(kvd::v1::MemberStatus& status) const = 0;  // Adds the task's own status.
-  // Returns whether the task still holds a copy of any log entry up to `index`. Erasing data
-  // requires all such copies to be deleted, so from this call on the task should store later
-  // entries separately.
+  // Returns whether the task still holds a copy of any log entry up to `index`. The node asks this
+  // while erasing data, which is complete only when all such copies are gone. The call also tells
+  // the task to store later entries separately, so that it can delete the old ones on their own.
   virtual bool KeepsEntriesThrough(Index index) = 0;
 };
 

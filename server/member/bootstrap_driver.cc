@@ -74,7 +74,8 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
   const State reached = output.persist ? output.persist->state : State::kBlank;
   FAILPOINT("founding.promised", reached == State::kPromised);
   FAILPOINT("founding.member", reached == State::kMember);
-  caller.Answer(cluster::EncodeVerdict(output.verdict));  // Only Prepare has a caller.
+  // This does nothing unless `output` is the result of a peer's Prepare request.
+  caller.Answer(cluster::EncodeVerdict(output.verdict));
   if (!output.warning.empty()) context_.Warn(output.warning);
   ReadPlatform(output);
   for (const Bootstrap::Request& request : output.requests) Send(request);
@@ -84,8 +85,8 @@ void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) 
     Finish(output);
 }
 
-// Closes the driver first, so that it can't write to the data directory again, for example after a
-// failed sync.
+// Reports the final output. The driver is closed first, so that it can't write to the data
+// directory again, which would be unsafe after a failed sync.
 void BootstrapDriver::Finish(const Bootstrap::Output& last) {
   Close();
   done_(last);
@@ -96,7 +97,8 @@ void BootstrapDriver::Finish(const Bootstrap::Output& last) {
 void BootstrapDriver::Send(const Bootstrap::Request& request) {
   using Kind = Bootstrap::Request::Kind;
   const std::vector<std::string>& urls = bootstrap_.PeerUrls(request.to);
-  // Keep using a URL until it fails, because bootstrap needs responses in two consecutive rounds.
+  // Stick to one of the peer's URLs until it fails. Rotating through them could keep the peer from
+  // responding in two consecutive rounds, which bootstrapping requires.
   const size_t choice = url_choices_[request.to];
   // Sends the RPC, decodes the response, and passes it to `input`, a Bootstrap::On* function.
   const auto call = [&](const char* method, std::string body, auto decode, auto input) {
@@ -129,7 +131,8 @@ void BootstrapDriver::Send(const Bootstrap::Request& request) {
   }
 }
 
-// Starts the marker write and the platform reads that `output` asks for.
+// Starts the platform (Kubernetes) operations that `output` asks for: writing or reading the
+// bootstrap marker, and reading the pod names and the desired member count.
 void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
   const MemberOptions& config = context_.config;
   if (output.write_marker) {

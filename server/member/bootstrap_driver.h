@@ -21,8 +21,8 @@ class BootstrapDriver {
  public:
   using Bootstrap = cluster::Bootstrap;
   // Called once, with the state machine's final output. The node is now a member, unless that
-  // output sets `halt`, `begin_anew` or `restore`. With discovery, `halt` is set only for disk
-  // errors.
+  // output sets `halt`, `begin_anew` or `restore`. In discovery mode (--join or a StatefulSet),
+  // `halt` is set only if the identity could not be written to disk.
   using Done = std::function<void(const Bootstrap::Output& last)>;
   BootstrapDriver(NodeContext& context, DataDirectory& disk, cluster::BootstrapOptions options,
                   Done done);
@@ -37,7 +37,9 @@ class BootstrapDriver {
   void OnBackup(cluster::BackupVerdict verdict) {
     CarryOut(bootstrap_.OnBackup(std::move(verdict)));
   }
-  // Abandons a lost cluster. `done` gets a rejection or the result of the bootstrap marker write.
+  // Forget handles `kvctl recover forget`: it clears a lost cluster from the bootstrap marker, so
+  // that a new one can be created. `done` gets the result of that write, or the reason why the
+  // request was rejected.
   using Forgotten = absl::AnyInvocable<void(absl::Status) &&>;
   void Forget(uint64_t cluster_id, Forgotten done);
 

@@ -63,8 +63,9 @@ struct MembershipStatus {
   kvd::v1::DiskHealth disk;
 };
 
-// The phase of a node:  kStarting --> kRunning --> kHalted,  kStarting <--> kHalted,  and from each
-// of them to kStopping. The replica runs from kRunning on, until the node halts or has stopped.
+// The phase of a node. It moves from kStarting to kRunning, and from either one to kHalted. A
+// halted node may return to kStarting, and any phase may move to kStopping. The replica runs from
+// kRunning until the node halts or has stopped.
 enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
 
 // State shared by a node's components, which run on `loop`. Node owns it, and it outlives them.
@@ -97,8 +98,7 @@ class NodeContext {
     process.Fatal(Message(error));
   }
 
-  // Runs `task` on the loop after `delay`. The task is dropped if by then the node's phase is later
-  // than `last`.
+  // Runs `task` on the loop after `delay`, unless the node has moved past the phase `last` by then.
   void After(absl::Duration delay, Loop::Task task, NodePhase last = NodePhase::kRunning) {
     loop->PostAfter(delay, [this, last, task = std::move(task)]() mutable {
       if (phase_ <= last) std::move(task)();
@@ -106,13 +106,16 @@ class NodeContext {
   }
 
   // Coroutine helpers. A coroutine that awaits only these stays on the loop, so it may use the
-  // node's state. Its locals must be plain values, because any thread may destroy it, even after
-  // the node is gone. Sleep works like After, and destroys the coroutine if it can't resume it.
+  // node's state. Any thread may destroy a suspended coroutine, even after the node is gone, so the
+  // destructors of its locals must not touch the node.
+
+  // Resumes the coroutine after `delay`, or destroys it if the node is past the phase `last` by
+  // then.
   auto Sleep(absl::Duration delay, NodePhase last = NodePhase::kRunning) {
     return Await<bool>(
         [=, this](auto done) { After(delay, std::bind_front(std::move(done), true), last); });
   }
-  // Like Await, for a callback that may come from any thread.
+  // Like Await, but resumes on the loop, whichever thread runs the callback.
   template <typename T, typename Start>
   auto AwaitOnLoop(Start start) {
     return Await<T>([this, start](auto done) { start(OnLoop(handle, std::move(done))); });

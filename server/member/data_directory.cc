@@ -141,8 +141,9 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
     WithdrawLogCorruption(/*repaired=*/false);
   }
   corruption_confirmed_ = plan.corruption_confirmed;
-  // Prefer the published peer URLs to guessed ones, so that a guess never changes the member's
-  // address. If only the scheme differs, use the guessed URLs, so that TLS can be turned on or off.
+  // If the peer URLs are only guessed from the host name, keep the ones that were published
+  // earlier, so that a guess never changes the member's address. But if only the scheme differs,
+  // use the guessed URLs, so that TLS can be turned on or off.
   if (config_.peer_urls_are_guessed && !identity_.published_urls.empty() &&
       !std::ranges::equal(peer_urls_, identity_.published_urls, {}, WithoutScheme, WithoutScheme)) {
     peer_urls_ = identity_.published_urls;
@@ -186,7 +187,9 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   DatabaseOptions log = LogOptions();
   log.read_only = access == LogAccess::kReadOnly;
   MemberData data = OpenMemberData(identity_, log, MachineOptions());
-  OnStateCorruption();
+  OnStateCorruption();  // Records any corruption that opening the state has found.
+  // A read-only open tolerates log corruption that is already recorded, so that the caller gets the
+  // surviving entries.
   const bool is_known_corruption = log.read_only && log_corrupt() &&
                                    !IsTransientDiskError(data.log_error) &&
                                    IsCorruption(data.log_error);
@@ -221,7 +224,7 @@ void DataDirectory::Describe(cluster::NodeStatus& status) const {
   status.set_superseded_by(identity_.superseded_by);
   status.set_unreadable(unreadable_ || (identity_.initialized && repair_record_.unreadable()));
   status.set_next_force_number(cluster::NextForceNumber(rejected_force_requests_));
-  // Report no data before CreateData has finished, because it replaces any existing files.
+  // Until CreateData has finished, don't report a log: CreateData deletes any existing files.
   if (!identity_.initialized) return;
   if (!status.has_holds()) {
     *status.mutable_ancestors() = ancestors_;
@@ -244,7 +247,8 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const raft::Members members =
       identity_.record ? InitialConfiguration(*identity_.record, config_.discovery.has_value())
                        : joined.value_or(raft::Members());
-  // A node with a backup only joins a cluster restored from the same backup, so drop its copy.
+  // A joining member gets its data from the leader, so delete any backup in restore/. That loses
+  // nothing, because a node that has a backup joins only a cluster restored from the same one.
   if (!identity_.record) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ASSIGN_OR_RETURN(const std::optional<PendingRestore> restore,
                    FindRestore(env_, storage_.data_dir));
@@ -268,7 +272,9 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   FAILPOINT("member.state_laid", true);
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
-  // In a StatefulSet, the marker and the pod names already guard against a second cluster.
+  // A member that creates an empty cluster alone starts on probation (probation.h), in case it
+  // really belongs to an existing cluster. A StatefulSet doesn't need that, because the bootstrap
+  // marker and the pod names already prevent a second cluster.
   const bool in_stateful_set = config_.discovery && config_.discovery->in_stateful_set();
   const bool bootstrapped_alone = identity_.record && identity_.record->initial_members_size() == 1;
   identity_.on_probation = bootstrapped_alone && !restore && !in_stateful_set;
@@ -314,13 +320,15 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
   const auto old_members = raft::DecodeMembers(snapshot.manifest.members);
   cluster::Ancestors ancestors;
   if (old_members && identity_.supersedes != 0) {
-    // Members that join later will poll the ancestor's addresses without knowing which ones were
-    // replaced, so leave those out.
+    // Record the old cluster as an ancestor, but without the addresses that no longer belong to its
+    // members (`replaced_urls`). Members that join later poll every recorded address, and don't
+    // know which ones to avoid.
     *ancestors.add_clusters() =
         cluster::MakeAncestor(restore->options.cluster_id, snapshot.manifest.position,
                               WithoutUrls(*old_members, identity_.replaced_urls));
-    // After a fork, the new cluster may replace the old cluster's successor. Record that cluster as
-    // an ancestor too, at kBootstrapPosition, because none of its data is kept.
+    // After a fork, the data may come from one cluster while the cluster being replaced is its
+    // successor. Record that successor as an ancestor too, at kBootstrapPosition, because none of
+    // its data is kept.
     if (identity_.supersedes != restore->options.cluster_id) {
       *ancestors.add_clusters() =
           cluster::MakeAncestor(identity_.supersedes, cluster::kBootstrapPosition, {});
@@ -394,8 +402,9 @@ void DataDirectory::LoadRepairRecord(const repair::RepairRecord& stored) {
         "damaged disk, found before this start: " +
         (log_corrupt() ? repair_record_.log_corruption : repair_record_.state_corruption).text);
   }
-  // Forget a transient I/O error, because it may have cleared. If not, the next read of that file
-  // reports it again.
+  // Don't carry over a transient I/O error from the previous run, because it may have cleared;
+  // OnStateCorruption overwrites it with the current finding. If the error persists, the next read
+  // of that file reports it again.
   if (repair_record_.state_corruption.transient()) return OnStateCorruption();
   if (repair_record_.state_corruption.empty()) return;
   had_state_corruption_ = true;
@@ -425,7 +434,8 @@ void DataDirectory::UpdateRepairRecord(repair::RepairRecord next) {
 
 void DataDirectory::WriteRepairRecord() {
   // A halted node need not write the record, because it finds the corruption again at the next
-  // start. The exception is `suspect`, which would expire unless it is stored.
+  // start. But the `suspect` flag, which suspends automatic repair, must be stored: it could no
+  // longer be derived once the earlier repairs are a day old.
   if (halted_ && !repair_record_.suspect) return;
   const absl::Status written = repair_record_.Write(env_, Path(kRepairRecordFile));
   if (!written.ok()) context_.Warn(Message(written));
@@ -433,8 +443,9 @@ void DataDirectory::WriteRepairRecord() {
 
 void DataDirectory::ConfirmCorruption() {
   corruption_confirmed_ = true;
-  // kvd may now tell the operator to delete the repair record. If 0.3.0 wrote it, nothing else
-  // records the divergence, so write it again to create the separate `diverged` file.
+  // From now on kvd may tell the operator to delete the repair record, but a divergence must not be
+  // forgotten. Writing the record also creates a separate `diverged` file, which is missing if
+  // release 0.3.0 wrote the record.
   if (repair_record_.diverged) WriteRepairRecord();
 }
 
@@ -561,7 +572,8 @@ bool DataDirectory::RecordRetirement(cluster::State state, std::string& message)
 absl::Status DataDirectory::ResetToEmpty() {
   const std::string member = Path("member");
   ASSIGN_OR_RETURN(const bool exists, FileExists(env_, member));
-  if (log_corrupt()) RETURN_IF_ERROR(Write(identity_));  // Persist the STALE state first.
+  // With a corrupt log, the identity may be STALE only in memory (see Load), so store it first.
+  if (log_corrupt()) RETURN_IF_ERROR(Write(identity_));
   if (exists) {
     // Delete the data that was moved aside earlier, so that only one old copy remains.
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env_, storage_.data_dir));

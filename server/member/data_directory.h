@@ -67,7 +67,8 @@ class DataDirectory {
   // Stores the identity durably. After an error, identity() is unchanged.
   absl::Status Write(cluster::Identity identity);
   const std::vector<std::string>& peer_urls() const { return peer_urls_; }
-  const std::string& backup() const { return backup_; }  // See InitialMember::backup.
+  // Describes the backup in restore/ that this node will bootstrap from. Empty if there is none.
+  const std::string& backup() const { return backup_; }
   // Adds the corruption flags and `superseded_by` to `status`. If `status` has no log summary yet,
   // also adds the summary taken when the log and the state were opened.
   void Describe(cluster::NodeStatus& status) const;
@@ -87,6 +88,7 @@ class DataDirectory {
   // and FLOOR are intact.
   bool CheckSmallFiles();
   repair::Recheck& recheck() { return recheck_; }
+  // Clears the record of log corruption. `repaired` says whether that counts as a repair.
   void WithdrawLogCorruption(bool repaired);
   void RemoveCorruptFilesIfLowOnSpace();  // Deletes damaged/ before it can make writes fail.
 
@@ -131,8 +133,8 @@ class DataDirectory {
   const std::shared_ptr<StateCorruption> state_corruption_;
   repair::RepairRecord repair_record_;
   repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
-  uint64_t counted_state_repairs_ =
-      0;  // How many state repairs `repair_record_` has already counted.
+  // How many state repairs `repair_record_` has already counted.
+  uint64_t counted_state_repairs_ = 0;
   rocksdb::FileLock* lock_ = nullptr;
   cluster::Identity identity_;
   std::vector<std::string> peer_urls_;

@@ -62,7 +62,8 @@ absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
 }
 
 absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, DiskFacts& facts) {
-  // kvctl restores into --data-dir itself. The first start moves the backup into the etcd layout.
+  // With etcd's layout, `data_dir` is a subdirectory of --data-dir that the first start creates.
+  // Until then, a backup that kvctl has restored is directly in --data-dir.
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, storage.data_dir));
   const std::string& dir = exists ? storage.data_dir : storage.configured_dir();
   ASSIGN_OR_RETURN(facts.restore_interrupted,
@@ -75,6 +76,7 @@ absl::Status InspectRestore(rocksdb::Env* env, const StorageOptions& storage, Di
                      VerifySnapshot(env, restore->snapshot, restore->options.checksums));
     ASSIGN_OR_RETURN(const auto source, ReadFile(env, dir + "/restore" + kAutomaticFile));
     facts.restored_from = source.value_or("");
+    // The file holds the value of --restore-from, so it is empty if kvd chose the backup itself.
     const bool chosen_automatically = source && source->empty();
     if (chosen_automatically)
       facts.automatic_restore = raft::DecodeMembers(snapshot.manifest.members);
@@ -110,14 +112,15 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
                    repair::RepairRecord::Read(env, storage.Path(kRepairRecordFile)));
   const auto rejected_requests =
       ReadRecord(env, storage.Path(kRejectedForceRequestsFile), kRejectedForceRequestsKind);
-  // On a transient error, fail so that startup retries. Otherwise the next write would overwrite
-  // the requests recorded in this file.
+  // With --force-new-cluster, a transient read error must fail the inspection, so that startup
+  // retries. If we went on, the next write would erase the rejected requests in this file.
   if (force.cluster_id != 0 && IsTransientDiskError(rejected_requests.status())) {
     return Annotate(rejected_requests.status(),
                     "{}; if only this file stays unreadable, remove --force-new-cluster",
                     Message(rejected_requests.status()));
   }
-  // A corrupt file may have listed the current request, so assume that it did.
+  // If the file can't be read, assume that it lists the current --force-new-cluster value as
+  // rejected.
   const std::string lines =
       rejected_requests.ok() ? rejected_requests->value_or(Record()).body : force.request;
   facts.rejected_force_requests = absl::StrSplit(lines, '\n', absl::SkipEmpty());
@@ -180,9 +183,9 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
     data.stored.entries = std::move(contents.entries);
     return data;
   }
-  // Check that the state belongs to this member's cluster. This works only for initial members,
-  // because a member that joined later may have stopped while replaying configurations from before
-  // it was added.
+  // Check that the state belongs to this member's cluster, by looking for the member in its
+  // configuration. This works only for initial members: a member that joined later may have stopped
+  // while its state still had a configuration from before it was added.
   const MemberId id = identity.member_id;
   const raft::Members members = (*machine)->members();
   if (identity.record && data.state_error.ok() && !members.IsMember(id) && !members.IsRemoved(id)) {

@@ -84,7 +84,7 @@ KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& sto
 struct DiskFacts {
   absl::Status error;          // If this is set, the other facts are incomplete.
   bool has_etcd_data = false;  // The directory holds etcd data that is not converted yet.
-  // --data-dir should have etcd's layout, but the layout is missing or incomplete.
+  // True if --data-dir should have etcd's directory layout, but that is missing or incomplete.
   bool lacks_layout = false;
   bool has_member = false;   // Whether member/ exists. Its contents are not checked.
   bool moved_aside = false;  // removed-<id>/ has the data of the identity's member.
@@ -96,7 +96,8 @@ struct DiskFacts {
   cluster::Identity identity;
   absl::Status identity_error;
   repair::RepairRecord repair_record;
-  std::vector<std::string> rejected_force_requests;  // See cluster::ForceOptions::request.
+  // The --force-new-cluster values that must never take effect.
+  std::vector<std::string> rejected_force_requests;
 
   std::optional<RestoreOptions> restore;  // The backup in restore/, if it is intact.
   // If kvd chose that backup automatically, this is the last member list of the backed-up cluster.
@@ -108,7 +109,8 @@ struct DiskFacts {
   // The remaining fields are set only for an initialized MEMBER or STALE directory.
   absl::Status log_error;
   absl::Status state_error;
-  std::optional<cluster::LogSummary> holds;  // Not set if the state cannot be opened.
+  // A summary of the log and the state. Not set if the state cannot be opened.
+  std::optional<cluster::LogSummary> holds;
   // The newest configuration. Unlike `holds`, it is read from the log even if the state cannot be
   // opened.
   raft::Members members;

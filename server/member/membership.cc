@@ -23,11 +23,14 @@ constexpr absl::Duration kFormingTickInterval = absl::Milliseconds(200);
 constexpr absl::Duration kAskTimeout = absl::Seconds(3);
 constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr absl::Duration kLeaderlessWarningDelay = absl::Seconds(10);
-// Intervals of AskWhetherRemoved. The short one applies after kLeaderlessAskDelay without a leader.
+// How often a member asks its peers whether it was removed. It switches to the shorter interval
+// once it has had no leader for kLeaderlessAskDelay.
 constexpr absl::Duration kAskInterval = absl::Seconds(30);
 constexpr absl::Duration kAskIntervalLeaderless = absl::Seconds(1);
 constexpr absl::Duration kLeaderlessAskDelay = absl::Seconds(5);
-constexpr char kIntroduceCall[] = "introduce";  // The request is a Hello, and the answer is empty.
+// The RPC by which a learner tells the sole voter its address. The request is a Hello, and the
+// response is empty.
+constexpr char kIntroduceCall[] = "introduce";
 constexpr int kCallerChecksMax = 8;
 
 // Returns a completion that decodes the leader's answer and passes it to `done`. It also calls
@@ -48,8 +51,9 @@ PeerCompletion DecodeFor(Membership::Answered done) {
       absl::UnavailableError("the member is stopping")};
 }
 
-// Sends this learner's address to the sole voter. The voter may not know it, because the learner
-// moved while unconfirmed or because the voter's disk was copied before the learner joined.
+// Sends this learner's address to the sole voter. The voter may not know it if the learner moved
+// while the two were out of contact, or if the voter runs on a copy of its disk from before the
+// learner joined.
 void IntroduceToVoter(NodeContext& context, const DataDirectory& disk,
                       const raft::Members& members) {
   const MemberRecord voter = RecordOf(members, members.voters.front()).value_or(MemberRecord());
@@ -90,7 +94,8 @@ void Membership::Start(std::function<void(absl::Status)> formed,
   if (context_.config.discovery && context_.config.marker != nullptr) {
     const cluster::Identity& identity = disk_.identity();
     marker_protocol_.emplace(identity.cluster_id, identity.formed, identity.supersedes);
-    marker_log_limit_.Allow(context_.runtime.Uptime());  // Suppresses the first log lines.
+    // Use up the rate limit, so that waiting for the marker is logged only if it takes a while.
+    marker_log_limit_.Allow(context_.runtime.Uptime());
     TickMarker();
   }
   if (!marker_protocol_ || marker_protocol_->formed()) on_formed_(absl::OkStatus());
@@ -153,7 +158,8 @@ void Membership::Publish(const raft::CoreStatus& core) {
                          kProposalTimeout, OnLoop(context_.handle, done));
 }
 
-// Allows dialing a replaced address (relocation.h) again once the cluster assigns it to a member.
+// After a move, this member stops dialing its peers' former addresses (relocation.h). This function
+// unblocks such an address when the cluster newly assigns it to a member.
 void Membership::ReuseAddresses(const raft::Members& members) {
   if (disk_.identity().replaced_urls.empty()) return;
   cluster::Identity identity = disk_.identity();
@@ -170,7 +176,8 @@ void Membership::ReuseAddresses(const raft::Members& members) {
   last_members_ = members;
 }
 
-// Checking whether a running sole voter started from an old copy of its data (lone_voter.h).
+// The following functions check whether a running sole voter was started from an old copy of its
+// data directory (lone_voter.h).
 
 void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
   if (!context_.config.discovery) return;
@@ -184,7 +191,8 @@ void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
   AskUnconfirmed();
 }
 
-// Polls the recorded and the configured addresses until every member is confirmed.
+// Polls the peers, at both their recorded and their configured addresses, until every member has
+// confirmed that this data directory is not an old copy.
 void Membership::AskUnconfirmed() {
   if (unconfirmed_.members.empty()) return;
   SurveyAll(context_, {}, cluster::OthersOf(replica_.Status().core.members, replica_.id()),
@@ -207,8 +215,9 @@ void Membership::AskCaller(const std::string& request) {
   });
 }
 
-// The caller supplied the address and could be an attacker, so its response stops this member only
-// if that address is among the configured peers.
+// Handles the status of a peer that introduced itself. If it shows that this data directory is an
+// old copy, the member stops, but only if the peer's address is a configured one. Any other address
+// could belong to an attacker, so it only causes a warning.
 void Membership::OnCallerStatus(const PeerStatuses& seen) {
   const std::string evidence = FindEvidence(seen);
   if (evidence.empty()) return;
@@ -245,8 +254,9 @@ void Membership::OnUnconfirmedStatus(const PeerStatuses& seen) {
 // an empty string and resumes replication to the members that have confirmed the data.
 std::string Membership::FindEvidence(const PeerStatuses& seen) {
   if (!context_.active()) return {};
-  // Disable the commit index comparison here, because the log has grown since the start.
-  // `unconfirmed_` does that comparison against the original last index.
+  // The log has grown since startup, so pass the maximum index to disable the comparison with the
+  // peers' commit indexes. `unconfirmed_.Check` compares them with the last index at startup
+  // instead.
   const cluster::LoneVoter voter{.cluster_id = replica_.cluster_id(),
                                  .members = replica_.Status().core.members,
                                  .last_index = std::numeric_limits<Index>::max()};
@@ -296,6 +306,8 @@ void Membership::AskWhetherRemoved(MemberId other) {
 
 void Membership::RequestRestartLock(cluster::StopReason reason, Answered done) {
   context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
+    // A member that wants to leave and is already removed is done. DecodeFor turns the
+    // PERMISSION_DENIED below into OK.
     const bool leaves = reason == cluster::StopReason::kLeave;
     if (leaves && (removed_ || replica_.Status().core.removed))
       return caller.Answer(absl::PermissionDeniedError("this member was removed"));
@@ -327,7 +339,7 @@ void Membership::ReleaseOwnRestartLock() {
   replica_.Read(kProposalTimeout, OnLoop(context_.handle, caught_up));
 }
 
-// The marker.
+// Updating the bootstrap marker.
 
 void Membership::TickMarker() {
   const raft::CoreStatus core = replica_.Status().core;

@@ -32,14 +32,15 @@ class Membership {
   // the new cluster's ID if this member's cluster has been replaced.
   void Start(std::function<void(absl::Status)> formed, std::function<void(uint64_t)> superseded);
 
-  // Polls the members that were unreachable when this sole voter started, and lifts the quarantine
-  // of each one that responds. Exits if a response proves that this data directory is an old copy.
+  // Polls the members that were unreachable when this sole voter started, and resumes replication
+  // to each one that responds. Exits if a response proves that this data directory is an old copy.
   void Confirm(cluster::Unconfirmed unconfirmed);
 
   // The callback gets FAILED_PRECONDITION if the leader rejects the request for now, or another
   // error if no leader responds.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
-  // Requests the restart lock. With kLeave, it succeeds once the member has been removed.
+  // Asks the leader for the restart lock, which lets members restart one at a time. With kLeave, it
+  // asks to be removed from the cluster instead, and succeeds once that has happened.
   void RequestRestartLock(cluster::StopReason reason, Answered done);
 
  private:
@@ -68,12 +69,12 @@ class Membership {
   raft::Members last_members_;            // The member list at the last call of ReuseAddresses.
   bool publishing_ = false;
   bool releasing_lock_ = false;
-  bool removed_ = false;       // Another member has reported the removal.
-  size_t removal_checks_ = 0;  // The number of periodic calls of AskWhetherRemoved.
+  bool removed_ = false;       // A peer has reported that this member was removed.
+  size_t removal_checks_ = 0;  // Selects the next peer for AskWhetherRemoved, round-robin.
   absl::Duration last_removal_check_at_;
   LogLimit leaderless_log_limit_;
   cluster::Unconfirmed unconfirmed_;
-  int caller_checks_ = 0;  // Status requests to callers that are still in flight.
+  int caller_checks_ = 0;  // The number of AskCaller requests in flight.
   LogLimit quarantine_log_limit_;
   std::optional<cluster::BootstrapMarkerProtocol> marker_protocol_;  // Empty if there is no marker.
   std::function<void(absl::Status)> on_formed_;

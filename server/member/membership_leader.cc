@@ -13,7 +13,7 @@
 namespace kv {
 namespace {
 
-// The call by which a follower forwards a request to join to the leader.
+// The RPC with which a follower forwards a join request to the leader.
 constexpr char kAdmitCall[] = "admit";
 constexpr absl::Duration kLeaderTimeout = absl::Seconds(5);
 constexpr absl::Duration kHelloTimeout = absl::Seconds(1);
@@ -85,8 +85,8 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   CO_ASSIGN_OR_RETURN(const cluster::JoinRequest request, cluster::DecodeJoinRequest(bytes));
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
   if (!Leads()) co_return NotLeading();
-  // Delay joins until the marker is written, because a new member would halt if the marker still
-  // named the cluster that this one replaces.
+  // Delay joins until the bootstrap marker names this cluster. A new member would halt if the
+  // marker still named a previous cluster.
   if (!is_formed_()) co_return cluster::RetryJoin("the leader has yet to write the marker");
   const absl::Duration deadline = context_.runtime.Uptime() + timeout;
   // Do a linearizable read first, because the decision must see all membership changes so far.
@@ -103,8 +103,8 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   const PeerStatuses seen = co_await Await<PeerStatuses>(
       [&](auto done) { SurveyPeers(context_, self_, to_replace, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
-  // A corrupt leader rejects joins, because it can't send snapshots. A stale member would move its
-  // data aside and get nothing in return.
+  // A leader with corrupt data can't send snapshots, so it rejects joins. Otherwise a rejoining
+  // member would move its old data aside and receive nothing to replace it.
   if (machine_.health() != raft::Health::kHealthy)
     co_return cluster::RetryJoin("the leader's data is damaged");
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
@@ -159,6 +159,8 @@ void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion call
   if (!record || record->node_uuid != request.node_uuid()) {
     return caller.Answer(MemberAnswer(/*done=*/false, "no member has this disk"));
   }
+  // The reconciler removes the member later, if the desired member count confirms the scale-down.
+  // The caller keeps asking until then.
   leadership_->reconciler.RequestLeave(context_.runtime.Uptime(), id);
   ReadCount();
   caller.Answer(MemberAnswer(/*done=*/false, leadership_->reconciler.WhyNotRemoved(id)));
@@ -166,13 +168,15 @@ void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion call
 
 void MembershipLeader::OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,
                                             PeerCompletion caller) {
-  Tick();  // Updates which members are active.
+  // Refresh which members are active, because the decision depends on it.
+  Tick();
   if (!Leads()) return caller.Answer(NotLeading());
   RestartLock wanted;
   wanted.set_member_id(request.member_id());
   wanted.set_boot_epoch(request.boot_epoch());
   wanted.set_unknown_reason(request.unknown_reason());
   const auto [verdict, why_not] = leadership_->permits.DecideRequest(wanted, RestartLockFacts());
+  // Only kRecord needs a log entry. The other verdicts can be answered immediately.
   if (verdict != cluster::RestartLockManager::Verdict::kRecord) {
     return caller.Answer(
         MemberAnswer(verdict == cluster::RestartLockManager::Verdict::kGranted, why_not));
@@ -252,6 +256,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
       facts.weak.insert(id);
   }
   cluster::Reconciler::Output output = leadership_->reconciler.Tick(facts);
+  // Log only the messages that are new since the last tick.
   for (const std::string& message : output.messages) {
     if (std::ranges::count(leadership_->logged, message) == 0) context_.Info(message);
   }
@@ -279,8 +284,8 @@ cluster::DesiredCountSource* MembershipLeader::CountSource() const {
 void MembershipLeader::ReadCount() {
   if (CountSource() == nullptr || reading_count_) return;
   reading_count_ = true;
-  // Take the timestamp before the read, so that the count cannot confirm a leave request that
-  // arrives during the read.
+  // A leave request is confirmed only by a count that was read after it. So take the timestamp
+  // before the read, in case a request arrives while the read is in flight.
   const absl::Duration asked = context_.runtime.Uptime();
   leadership_->count_read_at = asked;
   CountSource()->Read(OnLoop(context_.handle, [this, asked](const cluster::DesiredCount& desired) {
@@ -289,10 +294,10 @@ void MembershipLeader::ReadCount() {
   }));
 }
 
-// Writes to the log how many committed entries each member has acknowledged, so that every member
-// can detect another member whose disk lost entries: a restored old copy, or a disk that lost
-// synced data. Such a member must not vote, because it could elect a leader that lacks a committed
-// entry. Only the leader can detect the loss of entries acknowledged after the latest record.
+// Records in the Raft log the highest committed index that each member has acknowledged. Any member
+// can then detect a peer that has lost entries, because it was restored from an old copy or its
+// disk dropped synced data. Such a peer must not vote, because it could elect a leader that lacks a
+// committed entry. Losses since the latest record can be detected only by the leader.
 void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
   const std::shared_ptr<const MaintenanceState> state = machine_.store().maintenance();
   std::map<MemberId, Index> matched = {{replica_.id(), status.stable_index}};
@@ -302,7 +307,8 @@ void MembershipLeader::RecordAcknowledged(const ReplicaStatus& status) {
   for (const MemberId id : status.core.members.All()) {
     const Index recorded = AcknowledgedIndex(*state, id);
     next[id] = std::max(recorded, std::min(matched[id], status.commit));
-    // Each record is a log entry too, so without this margin an idle cluster would write forever.
+    // Each record is a log entry too, so ignore an advance of one. Otherwise an idle cluster would
+    // write records forever.
     advanced |= next[id] > recorded + 1;
   }
   if (!advanced || next.size() < 2) return;

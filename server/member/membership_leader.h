@@ -24,8 +24,11 @@ namespace kv {
 
 struct MembershipOptions {
   cluster::ReconcilerOptions reconciler;
-  bool follows_desired_count = true;  // If false, the desired count is used only to bootstrap.
-  absl::Duration acknowledged_interval = absl::Seconds(10);  // See RecordAcknowledged.
+  // Whether membership follows the platform's desired member count, such as a StatefulSet's
+  // replicas. If false, that count is used only to bootstrap.
+  bool follows_desired_count = true;
+  // How often the leader records each member's acknowledged index in the Raft log.
+  absl::Duration acknowledged_interval = absl::Seconds(10);
 };
 
 class MembershipLeader {
@@ -71,7 +74,8 @@ class MembershipLeader {
 
   void Reconcile(const ReplicaStatus& status);
   void Change(raft::MemberChange change, const std::string& description);
-  cluster::DesiredCountSource* CountSource() const;  // Null if membership follows no desired count.
+  // Returns the source of the desired member count, or null if membership does not follow one.
+  cluster::DesiredCountSource* CountSource() const;
   void ReadCount();
   void RecordAcknowledged(const ReplicaStatus& status);
 

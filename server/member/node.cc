@@ -86,7 +86,8 @@ void Node::Run(MemberData data) {
         .Start([](const absl::Status&) {});
   }
   context_.Enter(NodePhase::kRunning);
-  const cluster::NodeStatus self = startup_.node_status();  // This copy is never updated.
+  // Membership keeps this initial status and does not see later changes.
+  const cluster::NodeStatus self = startup_.node_status();
   machine_ = std::move(data.machine);
   commit_at_start_ = data.stored.commit;
   LogStore& log = *data.log;
@@ -187,8 +188,8 @@ void Node::Halt(std::string reason, Loop::Task stopped) {
   startup_.Halt(std::move(reason));
 }
 
-// Called when another cluster has replaced this one. Stops the replica, then checks whether the
-// successor has all writes in the final log.
+// Called when cluster `by` has replaced this one. Stops the replica, and then checks whether that
+// cluster has every write in this member's log.
 void Node::OnSuperseded(uint64_t by) {
   if (!context_.active() || identity().state != cluster::State::kMember) return;
   disk_.SetSupersededBy(by);
@@ -198,7 +199,8 @@ void Node::OnSuperseded(uint64_t by) {
                    identity().cluster_id, by),
        [this] {
          context_.network.SetPeers({});
-         machine_->Flush().IgnoreError();  // Later starts then report the right revision.
+         // Flush the state, so that the member still reports the right revision after a restart.
+         machine_->Flush().IgnoreError();
          const raft::Log& log = replica_->core().log();
          std::vector<EntryPtr> entries;
          for (Index index = log.base().index + 1; index <= log.last_index(); ++index)
@@ -238,8 +240,8 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
         successor != nullptr
             ? "the history has forked: this disk may have writes that the new cluster lacks"
             : "no member of the new cluster confirms that it has all writes of this disk"));
-    // If no successor responds, read its ID from the marker, because the successor itself may have
-    // been replaced by a restore.
+    // If no successor responds, it may itself have been replaced by a restore, so read the current
+    // cluster's ID from the bootstrap marker.
     if (successor == nullptr && context_.config.marker != nullptr) {
       const absl::StatusOr<cluster::BootstrapMarker> marker = co_await context_.ReadMarker();
       if (marker.ok() && marker->cluster_id != 0 && marker->Supersedes(cluster_id))
@@ -268,6 +270,8 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
   context_.handle->Post([this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
 }
 
+// Polls until the state is fit to serve clients, and then calls `done`. Meanwhile, reports what the
+// member is waiting for.
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (!context_.active()) return;
   const auto look_again = [&] {
@@ -336,7 +340,8 @@ void Node::DescribeTasks(kvd::v1::MemberStatus& status) const {
 
 bool Node::TasksKeepEntriesThrough(Index index) {
   bool keeps = false;
-  // Don't short-circuit: the call also tells each task to store later entries separately.
+  // Call every task, even after one returns true, because the call also tells a task to store later
+  // entries separately from those up to `index`.
   for (const auto& task : tasks_) keeps |= task->KeepsEntriesThrough(index);
   return keeps;
 }
@@ -349,6 +354,8 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
   node_status.set_leader_id(
       cluster::StateOf(node_status) == cluster::State::kHalted ? 0 : replica_->leader());
   const absl::Duration now = context_.runtime.Uptime();
+  // The member counts as stuck if the next entry in its log stays unapplied for kStuckTimeout.
+  // Restart the timer whenever the awaited entry has been applied.
   if (status.applied.index >= awaited_index_) {
     awaited_index_ = std::min(status.last.index, status.applied.index + 1);
     awaited_since_ = now;
@@ -368,6 +375,8 @@ void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done)
       [this, done = std::move(done)]() mutable { std::move(done)(startup_.node_status()); });
 }
 
+// Polls the peers first and then reads the backup. A node without a log has no member list, so it
+// also polls the likely peers.
 void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
   context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();

@@ -5,7 +5,7 @@
 //   Startup        bootstrap, join and disaster recovery, before the replica runs
 //   Membership     this member's registration and, on the leader, membership changes
 //   WatchPeers     detects peers that have moved or belong to another cluster
-//   Probation      stops a new cluster of one that another cluster counts as its member
+//   Probation      stops a member that lost its disk and bootstrapped a new cluster by mistake
 //   SelfRepair     finds and reports corruption on the disk
 //   BackgroundTask optional work that the owner adds, such as the continuous backup
 //
@@ -45,7 +45,7 @@ struct NodeConfig : StartOptions {
   ReplicaOptions replica;  // Node sets `data_dir` and the fields after it, except `command_suffix`.
   std::vector<BackgroundTask::Factory> tasks;
 
-  std::function<CpuLoad()> cpu_load;  // It must not block. May be empty.
+  std::function<CpuLoad()> cpu_load;  // Optional. The function must not block.
   ReplicaMetrics metrics;
   LeaseMetrics lease_metrics;
 };
@@ -58,7 +58,7 @@ class Node {
   // The arguments must outlive the node. Calls to a destroyed node get "the member is stopping".
   Node(Runtime& runtime, Network& network, rocksdb::Env* env, ProcessHooks& process,
        NodeConfig config);
-  // Unless Stop was called, this leaves the disk as a crash would.
+  // Destroying a node without calling Stop leaves the disk as a crash would.
   ~Node();
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
@@ -74,8 +74,9 @@ class Node {
 
   // Calls `done` on the node's loop once the state holds the cluster's data, including all entries
   // recorded on disk as committed. Clients must wait for this, because a newly joined member has no
-  // keys or users. An unreadable or diverged state must be repaired first, but a stalled state is
-  // served as is. Thread-safe after startup. `done` is not called if the node stops first.
+  // keys or users. It also waits for an unreadable or diverged state to be repaired, but not for a
+  // state that merely can't apply further entries. Thread-safe after startup. `done` is not called
+  // if the node stops first.
   void AwaitData(absl::AnyInvocable<void() &&> done);
 
   // Shuts down gracefully: lets the background tasks finish, transfers leadership, waits up to
@@ -124,7 +125,8 @@ class Node {
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 
   const NodeConfig config_;
-  // Used on the node's loop. Other threads may use the components only once Start has succeeded.
+  // These components belong to the node's loop. Other threads may use them only once Start has
+  // succeeded.
   NodeContext context_;
   DataDirectory disk_;
   Startup startup_;
@@ -138,14 +140,14 @@ class Node {
   Index commit_at_start_ = 0;
   std::unique_ptr<KvStateMachine> machine_;
   // `leases_` and `tasks_` form a reference cycle with `replica_`. So ~Node first closes the lease
-  // manager and the tasks, then destroys the replica, and destroys them last.
+  // manager and the tasks, then destroys the replica, and only then destroys those two.
   std::unique_ptr<LeaseManager> leases_;
   std::vector<std::unique_ptr<BackgroundTask>> tasks_;
   std::unique_ptr<Replica> replica_;
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;
   std::optional<Probation> probation_;
-  bool superseded_ = false;  // AwaitSuccessor has begun.
+  bool superseded_ = false;  // Another cluster has replaced this one. Set by AwaitSuccessor.
 };
 
 }  // namespace kv

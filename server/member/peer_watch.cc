@@ -34,8 +34,8 @@ void SurveyRest(NodeContext& context, const ListedMember& self,
     if (is_same(self) || std::ranges::any_of(rest, is_same)) continue;
     if (std::ranges::none_of(seen, is_same, &PeerStatus::who)) rest.push_back(listed);
   }
-  // Send a blank status, because a member's real status could halt an unrelated node at an old
-  // address.
+  // Send a blank status. An old address may now belong to an unrelated node, which could halt if it
+  // saw this member's real status.
   SurveyPeers(context, cluster::BlankStatus(), rest,
               [seen = std::move(seen), done = std::move(done)](PeerStatuses more) mutable {
                 std::ranges::move(more, std::back_inserter(seen));
@@ -103,7 +103,9 @@ Task<uint64_t> WatchPeers(NodeContext& context, Replica& replica,
   while (true) {
     cluster::NodeStatus self = read_self();
     const PeerStatuses seen = co_await Await<PeerStatuses>([&](PeersSurveyed done) {
-      // Ask only the current members if that suffices, because --initial-cluster may be outdated.
+      // --initial-cluster may be outdated, so normally ask only the current members. Widen the
+      // search if one of them did not respond, if discovery is on, or if this cluster descends from
+      // an earlier one.
       if (!all_answered || context.config.discovery || !self.ancestors().clusters().empty())
         return SurveyAll(context, self, /*more=*/{}, std::move(done));
       SurveyRest(context, /*self=*/{},

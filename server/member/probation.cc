@@ -15,8 +15,9 @@ namespace kv {
 namespace {
 
 constexpr absl::Duration kProbationPeriod = absl::Minutes(1);
-// Long enough for former peers, which redial three times a second, and short enough for kvctl and
-// etcdctl, which wait two seconds for a connection.
+// How long a member on probation makes clients wait. This is long enough for its former peers to
+// connect, since they redial three times a second. It is also shorter than the two seconds that
+// kvctl and etcdctl wait for a connection.
 constexpr absl::Duration kClientDelay = absl::Seconds(1);
 // These limit the connections that a flood of forged calls can make this member open.
 constexpr int kOpenChecksMax = 8;
@@ -45,7 +46,9 @@ MemberId FindClaimedMember(const raft::Members& members, const std::string& name
 void Probation::Start() {
   started_ = context_.runtime.Uptime();
   const cluster::Identity& identity = disk_.identity();
-  if (identity.claimed_by != 0) {  // Startup allows this only with --force-new-cluster.
+  // Another cluster has claimed this member. Startup gets this far only if the operator has
+  // overridden the claim with --force-new-cluster.
+  if (identity.claimed_by != 0) {
     context_.Warn(fmt::format(
         "keeping the new cluster although cluster {:x} has contacted this member as one of its "
         "own, because --force-new-cluster says so; you can remove that flag now",
@@ -90,6 +93,7 @@ void Probation::OnCallerStatus(const PeerStatuses& seen) {
   if (claimed == 0 || claimed == caller->member_id()) return;
 
   identity.claimed_by = other;
+  // A member that was added but never started has no UUID, and its ID need not be replaced.
   const bool had_disk = !RecordOf(members, claimed).value_or(MemberRecord()).node_uuid.empty();
   identity.claimed_as = had_disk ? claimed : 0;
   std::string message = DescribeClaim(identity, context_.config, disk_.storage());

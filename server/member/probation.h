@@ -29,7 +29,8 @@ class Probation {
   void Start();  // Call it once, when the replica starts.
   // Whether clients must still wait, to give former peers time to connect.
   bool DelaysClients() const;
-  void OnForeignCall(const LocalIdentity& caller);  // See Network::Handlers::on_foreign_cluster.
+  // Call it when a member of another cluster has tried to connect to this one as its peer.
+  void OnForeignCall(const LocalIdentity& caller);
 
  private:
   bool IsActive() const;
@@ -41,7 +42,7 @@ class Probation {
   const KvStateMachine& machine_;
   const uint64_t ignored_cluster_;
   absl::Duration started_;
-  int open_checks_ = 0;  // Status requests to callers that are still in flight.
+  int open_checks_ = 0;  // The number of status requests in flight from OnForeignCall.
 };
 
 }  // namespace kv

@@ -11,9 +11,9 @@ namespace kv {
 
 enum class LineLevel { kInfo, kWarn };
 
-// Log, Fatal and DiskFull may be called on any thread; the others are called on the node's loop.
-// The hooks that terminate the process are allowed to return, in which case the node sends nothing
-// more that other members could rely on.
+// Log, Fatal and DiskFull may be called on any thread; the others are called on the node's loop. A
+// hook that is meant to end the process may return instead, as in tests. The node then sends
+// nothing more that other members could rely on.
 class ProcessHooks {
  public:
   virtual ~ProcessHooks() = default;

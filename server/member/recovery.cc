@@ -17,7 +17,8 @@ constexpr absl::Duration kSurveyInterval = absl::Seconds(1);
 // The other members are asked several times, because they may be starting at the same moment.
 constexpr int kSurveysToConfirmLoss = 5;
 
-// Copies the state with the whole log applied, because any entry may have been acknowledged.
+// Writes a copy of the state to restore the new cluster from. The copy has the whole log applied,
+// because even an entry that looks uncommitted may have been acknowledged to a client.
 absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirectory& disk,
                                                const cluster::ForceFacts& facts,
                                                Revision highest_in_backups) {
@@ -35,8 +36,9 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
                          .bump = kRevisionBump,
                          .mark_compacted = true,
                          .above = highest_in_backups};
-  // Start above every revision that clients may have seen. A successor cluster may be unreachable,
-  // so assume that it began at this disk's revision + kRevisionBump.
+  // The new cluster must start above every revision that clients may have seen. If another cluster
+  // has already replaced this one, it may be unreachable, so assume that it began at this member's
+  // revision + kRevisionBump.
   if (facts.self.superseded_by() != 0) {
     restore.above =
         std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
@@ -60,7 +62,8 @@ absl::Status CreateCluster(NodeContext& context, DataDirectory& disk,
   record.set_token_hash(facts.self.token_hash());
   cluster::InitialMember& initial_member = *record.add_initial_members();
   initial_member = cluster::InitialMemberOf(facts.self, disk.peer_urls());
-  // Override the UUID, because a stale member reports its `next_uuid` in `facts.self`.
+  // Use the current UUID, because for a stale member `facts.self` has the UUID under which it would
+  // rejoin (`next_uuid`).
   initial_member.set_node_uuid(disk.identity().node_uuid);
   initial_member.set_member_id(random_id());
   cluster::Identity blank;
@@ -124,7 +127,8 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
       co_return absl::OkStatus();
     }
     if (++surveys == kSurveysToConfirmLoss) break;
-    // Read the backups just before the last survey, because partitioned members may still upload.
+    // Read the backups as late as possible, just before the last survey, because members behind a
+    // network partition may still be uploading.
     if (surveys == kSurveysToConfirmLoss - 1) {
       const auto found = co_await Await<BackupSurvey::Found>([&](auto done) {
         backups.Read(self.cluster_id(), BackupSurvey::kTimeout, Lineage(), std::move(done));

@@ -39,10 +39,12 @@ void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::stri
   const auto is_new_peer_url = [&](const std::string& url) {
     return !is_own(url) && !HasAddress(recorded, url) && !HasAddress(identity.listed_urls, url);
   };
+  // If both this member and a peer have new addresses, the cluster may be a copy, so stop dialing
+  // the recorded addresses. Those that are still configured are unblocked again below.
   const bool has_moved = !std::ranges::all_of(identity.published_urls, is_own);
   if (has_moved && std::ranges::any_of(listed, is_new_peer_url)) {
-    // Include the ancestors' addresses, because after a forced recovery the original cluster's
-    // members usually still use them.
+    // Also block the addresses of the clusters that this one descends from, because after a forced
+    // recovery the original members usually still use them.
     for (const cluster::Ancestor& ancestor : ancestors.clusters()) {
       std::ranges::copy(PeerUrlsOf(cluster::OthersOf(cluster::MembersIn(ancestor), 0)),
                         std::back_inserter(recorded));

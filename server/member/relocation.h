@@ -2,9 +2,9 @@
 //
 // A cluster started from copied disks has the original's IDs and addresses. Nothing on disk
 // distinguishes a move from a copy, so the settings decide: if they give new addresses to this
-// member and at least one other, every recorded address that they don't list counts as replaced.
-// This isolates a copy from the original cluster in both directions. Nothing is replaced if a
-// member moves alone or its list is merely out of date.
+// member and at least one other, the member stops dialing every recorded address that they don't
+// list. These "replaced" addresses isolate a copy from the original cluster in both directions. No
+// address is replaced if a member moves alone or its peer list is merely out of date.
 #pragma once
 
 #include <string>

@@ -36,8 +36,8 @@ class BackupSurvey {
   virtual ~BackupSurvey() = default;
 
   // Calls `done` once, within `timeout`, unless the node is destroyed first. If `cluster_id` is not
-  // 0, that cluster's backup is read first. Timelines that diverge from the lineage in `own` are
-  // marked BackupEnd::foreign.
+  // 0, that cluster's backup is read first. A backup whose history diverges from `own`, this
+  // member's history, is marked BackupEnd::foreign.
   virtual void Read(uint64_t cluster_id, absl::Duration timeout, Lineage own, Done done) = 0;
 };
 
@@ -73,19 +73,21 @@ class EtcdLayout {
 inline constexpr std::string_view kRestoreFromKvctl = "-";
 
 // What empty nodes do if the bootstrap marker or the continuous backup shows that a cluster
-// existed. They halt by default, but pods with neither persistent volumes nor a backup start empty.
+// existed. With kDefault they halt, except that pods with neither persistent volumes nor a backup
+// start a new, empty cluster.
 enum class OnTotalLoss { kDefault, kHalt, kRestore };
 
 // When an empty node restores a backup, and which one.
 struct RestoreSettings {
-  // With discovery, the snapshot file or backup URL that a single initial member restores, if any.
-  // kRestoreFromKvctl makes that member wait until kvctl has restored into its data directory.
+  // --restore-from: the snapshot file or backup URL that one initial member restores, or empty. It
+  // is used with discovery. The value kRestoreFromKvctl makes that member wait until kvctl has
+  // restored a backup into its data directory.
   std::string from;
   uint64_t from_cluster_id = 0;  // --restore-cluster-id
   RestoreOptions options;
   OnTotalLoss on_total_loss = OnTotalLoss::kDefault;
   std::string backup_url;                              // Empty if there is no continuous backup.
-  absl::Duration backup_interval = absl::Seconds(10);  // The time between its uploads.
+  absl::Duration backup_interval = absl::Seconds(10);  // The time between backup uploads.
   // Required if fetches_backup() is true or `backup_url` is set.
   std::shared_ptr<const BackupSource> source;
 

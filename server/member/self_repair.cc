@@ -26,6 +26,7 @@ void SelfRepair::Watch(Replica& replica, KvStateMachine& machine, LogStore& log)
   trusts_checksums_ = !disk_.had_state_corruption();
   if (options_.scrub_interval > absl::ZeroDuration()) {
     scrubber_.emplace(context_.runtime, options_.scrub_interval, [&machine, &log] {
+      // The log outlives the scrubber, so a non-owning shared_ptr to its database is enough.
       const std::shared_ptr<const Database> unowned(std::shared_ptr<void>(), &log.database());
       return std::vector{unowned, machine.backend().database()};
     });
@@ -60,7 +61,8 @@ void SelfRepair::CheckFiles() {
   log_->database().CheckFilesExist().IgnoreError();
   machine_->backend().database()->CheckFilesExist().IgnoreError();
   disk_.CheckSmallFiles();
-  // Keep damaged/ until this member has data again. Right after rejoining it has none.
+  // Keep the corrupt files in damaged/ until this member has data again. Right after rejoining it
+  // has none.
   const ReplicaStatus status = replica_->Status();
   const bool has_data = status.applied != cluster::kBootstrapPosition && status.core.leader != 0 &&
                         status.core.members.IsVoter(replica_->id());
@@ -96,7 +98,8 @@ void SelfRepair::RecheckFiles() {
   auto done =
       OnLoop(context_.handle, [this, change = change_count_, repair_record = disk_.repair_record()](
                                   bool log_intact, bool state_intact) {
-        // If a recheck can detect this corruption, a later one can also tell when it is gone.
+        // The recheck is able to detect this corruption, so trust it if it later finds the state
+        // intact.
         trusts_checksums_ |= !state_intact && !repair_record.state_corruption.empty() &&
                              !repair_record.state_corruption.transient();
         const bool is_outdated = change != change_count_ || repair_record != disk_.repair_record();
@@ -128,11 +131,12 @@ void SelfRepair::RecheckFiles() {
       });
 }
 
-// Withdraws a finding that the recheck has disproved. Returns true if it withdrew one, which
-// triggers OnChange, or if it restarted the process.
+// Withdraws a corruption finding if the recheck found the files intact. Returns true if it withdrew
+// one or restarted the process. A withdrawal triggers OnChange.
 bool SelfRepair::WithdrawIfDisproved(bool log_intact, bool state_intact) {
   using Kind = StateCorruption::Kind;
-  // A log that has lost entries is intact only after it was rewritten from memory.
+  // After confirmed, non-transient corruption the log may have lost entries, so it counts as intact
+  // only once it has been rewritten from memory.
   const bool lost_entries =
       disk_.corruption_confirmed() && !disk_.repair_record().log_corruption.transient();
   if (log_intact && (rewritten_ || !lost_entries)) {
@@ -142,8 +146,11 @@ bool SelfRepair::WithdrawIfDisproved(bool log_intact, bool state_intact) {
   }
   const StateCorruption::Finding finding = disk_.state_corruption().finding();
   if (finding.kind == Kind::kNone || finding.kind == Kind::kDiverged) return false;
+  // True if this process has read corrupt data, as opposed to getting an I/O error or inheriting
+  // the finding from an earlier run.
   const bool wrong_bytes = finding.kind != Kind::kRemembered && !finding.transient();
   if (!state_intact || (wrong_bytes && !trusts_checksums_)) return false;
+  // The state machine is still applying entries, so it can continue without a restart.
   if (finding.kind <= Kind::kFiles) {
     COVER("repair.error_has_passed");
     trusts_checksums_ &= !wrong_bytes;
@@ -151,14 +158,16 @@ bool SelfRepair::WithdrawIfDisproved(bool log_intact, bool state_intact) {
     StartScrubber();
     return true;
   }
-  // A stalled state machine has skipped entries. A restart replays them, so restart only if the log
-  // is intact.
+  // The state machine has skipped entries, and only a restart replays them. That requires an intact
+  // log.
   if (disk_.log_corrupt() && !log_intact) return false;
   COVER("repair.stall_has_passed");
   context_.process.Restart("repair: the state can be read again; kvd restarts");
   return true;
 }
 
+// Called once the corruption has persisted long enough to be real. Allows a repair of the state,
+// and writes what is still in memory to disk.
 void SelfRepair::Confirm() {
   const repair::RepairRecord& repair_record = disk_.repair_record();
   replica_->AllowRepair(!repair_record.state_corruption.empty() && !repair_record.suspect);
@@ -169,7 +178,8 @@ void SelfRepair::Confirm() {
   if (!FileExists(context_.env, disk_.Path("member")).value_or(true)) return;
   // Flush the state from memory now, because the next start may be unable to replay the log.
   machine_->Flush().IgnoreError();
-  // Flush the log's memtable, unless its directory is gone: a failed write ends the process.
+  // Rewrite the log from its memtable. Skip this if its directory is gone, because a failed log
+  // write ends the process.
   if (disk_.log_corrupt() && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
     log_->ReleaseBuffers().IgnoreError();
 }
@@ -210,7 +220,8 @@ void SelfRepair::Decide(PeerStatuses others) {
   if (decision.action == Action::kRetireId) return disk_.RetireAsCorrupt();
   if (decision.action != Action::kRewrite || rewritten_) return;
   rewritten_ = true;
-  disk_.Write(disk_.identity()).IgnoreError();  // Rewrite the identity. Confirm rewrote the log.
+  // Only the identity is left to rewrite, because Confirm has already rewritten the log.
+  disk_.Write(disk_.identity()).IgnoreError();
 }
 
 // Returns how many more free bytes are needed to receive a snapshot as large as the current state.

@@ -60,13 +60,14 @@ class SelfRepair {
   LogStore* log_ = nullptr;
   std::optional<repair::Scrubber> scrubber_;
   std::unique_ptr<Loop> recheck_loop_;  // Rereads suspect files. Created on first use.
-  // Whether valid file checksums are enough to withdraw a finding of corruption in the state. Such
-  // a withdrawal is allowed only once, because data may have been corrupted before its file was
-  // checksummed.
+  // Whether a clean recheck is enough to withdraw a finding of corrupt data in the state. It is
+  // cleared after one such withdrawal, because data that was corrupted before its file was
+  // checksummed could pass every recheck.
   bool trusts_checksums_ = true;
   kvd::v1::DiskHealth health_;
   uint64_t change_count_ = 0;  // Counts the calls of OnChange, to recognize outdated surveys.
-  // The peak free disk space since OnChange. Using the peak ignores a partly received snapshot.
+  // The peak free disk space since OnChange. The current value would count the space taken by a
+  // partly received snapshot as missing.
   uint64_t most_free_bytes_ = 0;
   bool rewritten_ = false;  // Action::kRewrite was carried out for the current finding.
   std::atomic<bool> closed_ = false;

@@ -18,7 +18,8 @@ namespace {
 using cluster::State;
 using Step = StartPlan::Step;
 
-// For errors that a restart can't fix, so that the init system does not retry.
+// Returns the plan for an error that a restart can't fix. Exit status 2 tells the init system not
+// to retry.
 StartPlan RefusePermanently(std::string reason) {
   return {.step = Step::kRefuse, .reason = std::move(reason), .exit_status = 2};
 }
@@ -45,8 +46,8 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
   const auto& list =
       config.member.discovery ? config.member.discovery->join_list : config.member.initial_cluster;
   const bool listed = std::ranges::count(list, identity.name, &cluster::ListedMember::name) > 0;
-  // Allow a rename if the old name is no longer listed. With --join, the name defaults to the host
-  // name, so it changes when the member moves.
+  // Allow a rename if the peer list no longer has the old name. With --join, the name defaults to
+  // the host name, so it changes when the member moves to another machine.
   const bool has_moved = identity.initialized && !list.empty() && !listed;
   if (config.member.discovery && renamed && !has_moved) {
     return FailedPrecondition(
@@ -129,6 +130,8 @@ std::string HowToKeepOrDiscard(const StartOptions& config, uint64_t cluster_id,
       fmt::arg("backup", ShellQuoted(aside + ".db")), fmt::arg("move", move));
 }
 
+// Whether this directory was bootstrapped as a single-member cluster, while the current settings
+// describe a different cluster with several members.
 bool BootstrappedAloneButListsOthers(const StartOptions& config,
                                      const cluster::Identity& identity) {
   const bool bootstrapped_alone = identity.state == State::kMember && identity.record &&
@@ -146,13 +149,16 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
   const auto listed = std::ranges::find(config.member.initial_cluster, initial_member.name(),
                                         &cluster::ListedMember::name);
   if (listed == config.member.initial_cluster.end()) return true;
-  if (renamed) return false;  // CheckIdentity rejects another listed member's data.
+  // The data belongs to another listed member. CheckIdentity reports that error.
+  if (renamed) return false;
   // Accept a cluster that was restored from a backup on a correctly listed member, because the
   // operator may add the other members later.
   return initial_member.backup().empty() ||
          !std::ranges::equal(listed->peer_urls, initial_member.peer_urls());
 }
 
+// Handles a single-member cluster whose settings now list other members: moves it aside if it was
+// never used, and otherwise refuses to start. Returns nullopt if this case does not apply.
 std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
   StartPlan give_up{
@@ -166,11 +172,12 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   if (IsTransientDiskError(facts.state_error)) return CannotUse(facts.state_error, config);
   std::optional<MemberRecord> self;
   if (identity.initialized) {
-    // Keep corrupt data, because it may only appear to be empty.
+    // Never discard corrupt data, because it may look empty when it is not.
     if (!facts.holds || !facts.log_error.ok() || !facts.repair_record.state_corruption.empty())
       return std::nullopt;
     const raft::Members members = cluster::MembersIn(*facts.holds);
     self = RecordOf(members, identity.member_id);
+    // There is no conflict if the cluster was created with discovery or has ever had other members.
     if (!self || self->managed || members.All().size() > 1 || !members.removed.empty())
       return std::nullopt;
   }
@@ -181,13 +188,14 @@ std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const Sta
   return RefusePermanently(HowToKeepOrDiscard(config, identity.cluster_id, self->client_urls));
 }
 
-// A data directory that has no log and no state yet.
+// Planning for a data directory that has no log and no state yet.
 
 // Fails if `backup`, the content of restore/, contradicts the settings or the bootstrap record.
 absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& facts,
                                  const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
-  // With --restore-from, a coordinator may replace its own uncommitted proposal.
+  // With --restore-from, the bootstrap coordinator (the first initial member) may replace its own
+  // uncommitted proposal, so treat its directory like a blank one.
   const bool proposes_again = identity.state == State::kPromised && !config.restore.from.empty() &&
                               identity.record->initial_members(0).name() == identity.name;
   if (identity.state == State::kBlank || proposes_again) {
@@ -210,9 +218,9 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
         "any more; empty the data directory and restore the backup again",
         config.storage.data_dir, promised, config.storage.Path("restore"));
   }
-  // Allow an unexpected backup in two cases. If the node has joined a cluster, Bootstrap decides
-  // what to do. If it is the only initial member, the backup came from a forced recovery or 0.3.0's
-  // --restore-from.
+  // Allow an unexpected backup in two cases. If the node has joined an existing cluster, Bootstrap
+  // decides what to do with it. If the node is the only initial member, the backup came from a
+  // forced recovery or from --restore-from in kvd 0.3.0.
   if (identity.state == State::kMember &&
       (!identity.record || identity.record->initial_members_size() == 1)) {
     return absl::OkStatus();
@@ -224,8 +232,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
 }
 
 StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) {
-  // kvd retries only an interrupted restore that it began itself. If the directory has an identity,
-  // the restore can't be kvctl's, because kvctl rejects such directories.
+  // kvd retries an interrupted restore only if it began that restore itself. An identity file shows
+  // that it did, because kvctl refuses to restore into a directory that has one.
   const bool retries_restore =
       !config.restore.from.empty() ||
       (config.restore.on_total_loss == OnTotalLoss::kRestore && !facts.identity.node_uuid.empty());
@@ -241,8 +249,8 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   const std::string backup = facts.restore ? facts.restore->Describe() : "";
   if (const absl::Status fits = CheckRestoredBackup(backup, facts, config); !fits.ok())
     return CannotUse(fits, config);
-  // 0.3.0 became a member before it fetched the backup, and may have crashed in between. Such a
-  // member has sent no Raft message, so it is safe to start over.
+  // kvd 0.3.0 recorded its membership before it fetched the backup, and may have crashed in
+  // between. Such a member has sent no Raft message, so it is safe to start over.
   const std::optional<cluster::BootstrapRecord>& record = facts.identity.record;
   if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
       record && record->initial_members_size() == 1) {
@@ -264,11 +272,11 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   return {.step = Step::kBootstrap, .reason = reason, .removes_restore = facts.restore_interrupted};
 }
 
-// A data directory that has, or had, a member's data.
+// Planning for a data directory that has, or had, a member's data.
 
-// Whether restore/ is merely left over from a crash. That can happen before the member's first run,
-// or during a forced recovery, whose backup has no SHA-256. Any other backup came from an operator,
-// who expects it to be used.
+// Whether restore/ is merely left over from a crash. That is so if a forced recovery wrote it (such
+// a backup has no SHA-256), or if the member was created from it and has not run since. Any other
+// backup came from an operator, who expects it to be used.
 bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
   if (restore.sha256.empty()) return true;
   return facts.voting_error().ok() && facts.holds &&
@@ -315,7 +323,8 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   repair::RepairRecord repair_record = facts.repair_record;
   if (!error.ok()) repair_record.log_corruption = DiskErrorReport::Of(error);
   repair_record.UpdateSuspect(config.member.now());
-  // After a fork, only an operator may discard this member's writes.
+  // Rejoining discards this member's data. That needs an operator if there is no discovery, if the
+  // disk keeps getting corrupted, or if the history has forked.
   const bool needs_operator = !config.member.discovery ||
                               (repair_record.suspect && !repair_record.log_corruption.empty()) ||
                               (forked && identity.state == State::kMember);
@@ -354,8 +363,10 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
   return plan;
 }
 
-// The continuous backup.
+// Deciding what an empty node does when there is a continuous backup.
 
+// Returns a verdict that makes the node wait for an operator, with the reason (`finding`), the
+// recommended `step` and an `alternative`.
 cluster::BackupVerdict WaitBesideBackup(
     const std::string& finding, std::string_view step,
     std::string_view alternative =
@@ -367,16 +378,18 @@ cluster::BackupVerdict WaitBesideBackup(
                   finding, step, alternative)};
 }
 
-// --restore-from takes effect only once. If a cluster has already run with it, the flag is a
-// leftover, and that cluster's backup is either the source itself or newer than the source.
+// Guards against a leftover --restore-from, which must take effect only once. If a cluster has
+// already run with this flag, its backup may have newer writes than the restore source, so wait for
+// an operator.
 cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd>& ends,
                                             const StartOptions& config) {
   const bool has_only_source = ends.size() == 1 && config.restore.from_cluster_id == 0 &&
                                absl::StripSuffix(config.restore.from, "/") ==
                                    absl::StripSuffix(config.restore.backup_url, "/");
-  // If the source is the only backup, it is safe to go ahead: a leftover --restore-to-* names a
-  // state from before that backup began, so the restore would fail. This requires a revision bump,
-  // because otherwise the backup begins at exactly the restored revision.
+  // It is safe to go ahead if the only backup is the restore source itself. A leftover
+  // --restore-to-* names a point before that backup began, so the restore would fail rather than
+  // lose writes. This holds only with a revision bump, because otherwise the backup begins at
+  // exactly that point.
   if (has_only_source && config.restore.options.bump > 0) return {};
   for (const cluster::BackupEnd& end : ends) {
     if (!end.used_restore_setting || end.cluster_id == config.restore.from_cluster_id) continue;
@@ -503,8 +516,9 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
   const std::vector<cluster::BackupEnd>& ends = seen.backups;
   if (ends.front().absent && !facts.automatic_restore) return {};
   for (const cluster::BackupEnd& end : ends) {
-    // With --restore-from, ignore errors in a single cluster's backup. Only its `head` object is
-    // needed, and that can be read without the encryption key.
+    // With --restore-from, ignore errors in an individual cluster's backup, such as a missing
+    // encryption key. DecideForRestoreFrom needs only the backup's `head` object, which can be read
+    // without the key.
     if (end.error.empty() || (config.restore.fetches_backup() && end.cluster_id != 0)) continue;
     return WaitBesideBackup(
         "the backup cannot be read: " + end.error,

@@ -1,8 +1,8 @@
 // Pure functions that decide what to do with the data directory at startup. Startup executes the
 // resulting plan, and `kvd --dry-run` prints it. See docs/startup.md for a diagram.
 //
-// Two invariants hold for every input: a plan to exit or halt changes no data, and no plan deletes
-// files supplied by an operator unless the member was created from them.
+// Two invariants hold for every input. A plan to exit or halt changes no data. Files supplied by an
+// operator are deleted only after the member has been created from them.
 #pragma once
 
 #include <string>
@@ -39,7 +39,7 @@ struct StartPlan {
     kGiveUp,      // Move an unused single-member cluster aside, and plan again.
     kBootstrap,   // Bootstrap or join a cluster, and create the log and the state.
     kRejoin,      // Keep the data until a leader accepts this node as a new member.
-    kForce,       // Ask the other members, and then continue alone (cluster/force.h).
+    kForce,       // Confirm that the others are lost, then continue alone (cluster/force.h).
     kResume,      // Run as the same member.
   };
   Step step = Step::kRefuse;
@@ -49,13 +49,14 @@ struct StartPlan {
   bool unreadable = false;            // The content of the disk is unknown.
   bool removes_restore = false;       // Delete leftover restore/ and restore.part/ directories.
 
-  bool acts() const { return step > Step::kAwaitSpace; }  // If false, no data may change.
+  // Whether the plan may change the data directory, as opposed to exiting or waiting.
+  bool acts() const { return step > Step::kAwaitSpace; }
   friend bool operator==(const StartPlan&, const StartPlan&) = default;
 };
 std::string_view ToString(StartPlan::Step step);
 
-// `failing_for` is how long the current kind of DiskFacts::voting_error has persisted across
-// inspections.
+// Chooses the next startup step. `failing_for` is how long repeated inspections have found the same
+// kind of error in the log or the identity (DiskFacts::voting_error).
 StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                       absl::Duration failing_for);
 // Returns the instructions for the operator of a STALE data directory.

@@ -48,9 +48,9 @@ void Startup::Start() {
   const absl::Duration failing_for =
       disk_.recheck().Record(DiskErrorReport::Of(facts_.voting_error()));
   const StartPlan plan = DecideStart(facts_, options_, failing_for);
-  // If `plan_` is set, the node was waiting. Once it need not wait any more, restart the process
-  // instead of continuing, because the settings, the lock and the TLS keys also depend on the
-  // directory's contents.
+  // If `plan_` is already set, the node has been halted. When the cause is gone, restart the
+  // process instead of continuing, because the settings, the lock and the TLS keys also depend on
+  // the directory's contents.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
     return context_.process.Restart("the cause of the halt has gone; kvd restarts");
   const bool needs_recheck =
@@ -92,8 +92,7 @@ void Startup::Execute() {
     return PrepareDirectory(plan);
   if (plan.acts()) context_.Info("start: " + plan.reason);
   absl::Status status = disk_.Load(facts_, plan);
-  // Open the peer port only while holding the lock, because doing so may write TLS keys to the
-  // directory.
+  // Opening the peer port may write TLS keys to the directory, so it requires the lock.
   const bool listens =
       status.ok() && disk_.locked() && plan.step != kRefuse && plan.step != kGiveUp;
   if (listens && !ports_open_) {
@@ -158,8 +157,8 @@ void Startup::Fail(const absl::Status& error) {
   if (!absl::IsDataLoss(error) || !IsTransientDiskError(error)) return done_(error);
   plan_ = {StartPlan::Step::kHalt, std::string(Message(error))};
   Halt(plan_->reason);
-  // Inspect can't tell whether newly created files will be readable, so clear the plan to make
-  // Start retry without restarting the process.
+  // If the files were only just created, Inspect can't tell whether the error has passed. Clear the
+  // plan, so that Start simply tries again instead of restarting the process.
   if (!disk_.identity().initialized) plan_.reset();
   disk_.recheck().Schedule([this] { Start(); });
 }
@@ -171,7 +170,8 @@ void Startup::AwaitSpace(absl::Duration earliest) {
     RemoveDirectory(context_.env, disk_.Path(folder)).IgnoreError();
   }
   const DiskSpace disk = options_.storage.measure_disk().value_or(DiskSpace());
-  // Startup may replay the whole log into the state, which needs as much space again.
+  // Startup may replay the whole log into the state, so wait for as much free space as the log can
+  // occupy.
   const uint64_t needed_mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
   if (context_.runtime.Uptime() >= earliest && disk.free >= needed_mib << 20 &&
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
@@ -195,7 +195,9 @@ void Startup::Force() {
         if (const absl::Status recorded = disk_.RejectForceRequest(options_.force.request);
             !recorded.ok())
           return done_(recorded);
-        if (outcome.ok()) {  // Already superseded, so plan again without the request.
+        // Success without a new identity means that the cluster had already been replaced, so plan
+        // again without the force request.
+        if (outcome.ok()) {
           plan_.reset();
           return Start();
         }
@@ -294,8 +296,8 @@ void Startup::PollBackup() {
       });
 }
 
-// Fills restore/, and then plans again, so that the node bootstraps as if kvctl had restored the
-// backup. See Bootstrap::Output::restore for `cluster_id`.
+// Downloads a backup into restore/, and then plans again, so that the node bootstraps as if kvctl
+// had restored it. `cluster_id` selects a backup under --backup-url, or is 0 for --restore-from.
 void Startup::StageBackup(uint64_t cluster_id) {
   const absl::Duration begun = context_.runtime.Uptime();
   const absl::StatusOr<bool> staged = disk_.StageBackup(options_.restore, cluster_id);
@@ -320,10 +322,12 @@ void Startup::OpenData(const std::optional<raft::Members>& joined) {
   const cluster::Identity& identity = disk_.identity();
   context_.Info(fmt::format("member of the cluster: cluster={:x} member={:x} name={}",
                             identity.cluster_id, identity.member_id, identity.name));
+  // With discovery, a sole voter must check that its data is not an old copy before it may lead.
   const bool may_be_old =
       context_.config.discovery && identity.initialized && identity.superseded_by == 0;
   absl::Status prepared = identity.initialized ? absl::OkStatus() : disk_.CreateData(joined);
-  // A --force-new-cluster value that predates this membership must not take effect later.
+  // The member is starting normally although --force-new-cluster names its cluster. Record the
+  // request as rejected, so that the leftover flag cannot take effect at a later start.
   if (options_.force.cluster_id == identity.cluster_id)
     prepared.Update(disk_.RejectForceRequest(options_.force.request));
   absl::StatusOr<MemberData> data =

@@ -2,8 +2,9 @@
 // gets a plan from DecideStart (start_plan.h), and executes it. While halted, it keeps inspecting
 // and planning, and restarts the process once the cause of the halt is gone.
 //
-// If the directory is replaced or emptied, Startup relies on the Env to reject all writes, and on
-// the next process to wait for the data to return (server/app/directory_watch.h).
+// Startup does not handle a directory that is replaced or emptied while kvd runs. The Env then
+// rejects all writes, and the next process waits for the data to return
+// (server/app/directory_watch.h).
 //
 // Once the peer port is open, Startup serves Hello requests for the lifetime of the node. It runs
 // on the node's loop. The owner must call Close and stop the loop before destroying it.
@@ -42,7 +43,7 @@ class Startup {
 
   // Calls `done` once, unless the node stops first.
   void Start();
-  // From now on the process reports `reason`, and answers Hello as HALTED.
+  // Halts the node: it reports `reason` to operators, and its state as HALTED to peers.
   void Halt(std::string reason);
   void Close();
 
@@ -85,7 +86,7 @@ class Startup {
   // Posts peer RPCs to the loop. After Close, they fail with "the member is stopping".
   const std::shared_ptr<LoopHandle> peer_rpc_handle_ = std::make_shared<LoopHandle>();
   std::string halt_reason_;  // Empty unless the process is halted.
-  // The last backup survey. It has not changed since `backup_unchanged_since_`.
+  // The result of the last backup survey, and the time when that result last changed.
   std::vector<cluster::BackupEnd> backup_ends_;
   absl::Duration backup_unchanged_since_;
   // The last response of each member that the backup lists, by name.

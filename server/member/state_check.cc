@@ -25,6 +25,8 @@ constexpr int kPauseFactor = 20;
 // From this cluster version on, every member serves kStateVerdictCall.
 constexpr uint32_t kVerdictCallVersion = 4;
 
+// Two hashes are comparable if they were taken at the same log index (or, if they have no index, at
+// the same revision) and report the same compacted revision.
 bool AreComparable(const StateHash& one, const StateHash& other) {
   const bool same_moment =
       one.index() == other.index() && (one.index() != 0 || one.revision() == other.revision());
@@ -37,8 +39,8 @@ bool Agree(const StateHash& one, const StateHash& other) {
 
 // How strongly the members support a hash. Stronger support compares greater.
 struct Support {
-  bool witnessed = false;
-  size_t members = 0;
+  bool witnessed = false;  // Two members whose states have no common origin report the hash.
+  size_t members = 0;      // The number of members that report the hash.
   friend auto operator<=>(const Support&, const Support&) = default;
 };
 
@@ -47,6 +49,8 @@ Support SupportOf(const StateHash& hash, const std::map<MemberId, StateHash>& an
   std::vector<std::vector<MemberId>> seen;
   for (const auto& [member, answer] : answers) {
     if (!Agree(answer, hash)) continue;
+    // A state's origins are the member itself and the members whose snapshots it was copied from.
+    // The hash is witnessed if two agreeing members have no origin in common.
     std::vector<MemberId> origins(answer.sources().begin(), answer.sources().end());
     origins.push_back(member);
     for (const auto& other : seen)
@@ -62,12 +66,13 @@ std::map<MemberId, StateHash> WithoutStandbys(const raft::Members& members,
   return answers;
 }
 
-// Returns the members that differ, and whether each is outvoted.
+// Returns the members whose hashes have diverged, each mapped to whether a quorum outvotes it.
 std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& members,
                                        const std::map<MemberId, StateHash>& answers) {
   const StateHash& own = answers.at(leader);
   std::map<MemberId, StateHash> deciding = WithoutStandbys(members, answers);
-  // Always include the leader, which might not have applied its own promotion yet.
+  // The leader's hash always counts. The leader may still be listed as a standby if it has not
+  // applied its own promotion yet.
   deciding.emplace(leader, own);
   std::map<MemberId, bool> divergent;
   for (const MemberId id : DivergentMembers(leader, deciding))
@@ -75,7 +80,7 @@ std::map<MemberId, bool> FindDivergent(MemberId leader, const raft::Members& mem
   const auto agrees = [&](MemberId id) {
     return answers.contains(id) && Agree(answers.at(id), own);
   };
-  // Check the standbys only if all other members agree and form a quorum.
+  // Standbys are checked only if the other members all agree with the leader and form a quorum.
   if (!divergent.empty() || !raft::IsQuorum(members, agrees)) return divergent;
   for (const auto& [id, answer] : answers) {
     if (AreComparable(answer, own) && !agrees(id)) divergent[id] = true;
@@ -133,6 +138,7 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   if (!ParseFromPeer(request, message) || message.to_member_id() != replica_.id()) {
     return caller.Answer(NotFound("the request is for another member"));
   }
+  // The leader also uses this RPC to deliver its verdict on an earlier hash.
   if (message.has_outvoted() || message.has_confirmed()) {
     VerifyVerdict(request);
     return caller.Answer(std::string());
@@ -155,6 +161,7 @@ void StateCheck::Hash(Revision revision, Index index,
                       absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
   const std::weak_ptr<const Database> state = machine_.backend().database();
   if (machine_.health() != raft::Health::kHealthy) return std::move(done)(CorruptMemberError());
+  // `rest` is the state other than the keys (leases, users and quotas), which has no MVCC history.
   const auto rest = index != 0 ? machine_.backend().StateAt(index)
                                : KvBackend::CheckedState{.revision = revision};
   const absl::StatusOr<View> view =
@@ -170,9 +177,9 @@ void StateCheck::Hash(Revision revision, Index index,
     hash.set_hash(keys_hash + rest_hash);
     hash.set_version(version);
     hash.set_index(index);
-    // Members that report different compacted revisions are not compared. So report the compacted
-    // revision only if it changed after `index`. Otherwise a member whose compacted revision is
-    // wrong would escape the check.
+    // Hashes that report different compacted revisions are never compared, which would let a member
+    // with a wrong compacted revision escape the check. So when hashing at an index, report that
+    // revision only if a compaction has happened since.
     const Revision compacted = view->applied_state().compacted;
     if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");
@@ -194,13 +201,15 @@ Task<> StateCheck::Run() {
   absl::Duration pause = interval_;
   while (true) {
     co_await context_.Sleep(pause);
-    // Each member first checks its own large values.
+    // The hashes cover only the checksums of large values, so every member first verifies its own
+    // values against those checksums.
     if (machine_.health() == raft::Health::kHealthy) {
       const auto wanted = [alive = std::weak_ptr(alive_)] { return !alive.expired(); };
       co_await context_.AwaitOnLoop<bool>([&](auto done) {
         context_.work->Post([view = machine_.store().Latest().WithCancel(wanted),
                              done = std::move(done)]() mutable {
-          done(view.CheckValues(View::Values::kNew).ok());  // The view reports corruption.
+          // The result is unused, because the view itself reports any corruption that it finds.
+          done(view.CheckValues(View::Values::kNew).ok());
         });
       });
     }
@@ -209,10 +218,13 @@ Task<> StateCheck::Run() {
   }
 }
 
+// On the leader, collects the hash of every member and evaluates the results. It repeats this round
+// until it is conclusive, and returns the minimum pause before the next check.
 Task<absl::Duration> StateCheck::Compare() {
   while (replica_.leading() && machine_.health() == raft::Health::kHealthy) {
-    // Propose a STATE_CHECK entry only if the cluster is busy. In an idle cluster all members are
-    // already at the same index, and the check should not make the log grow.
+    // In a busy cluster, propose a STATE_CHECK entry, which makes every member keep its state at
+    // that index for hashing. An idle cluster needs no entry, because its members are already at
+    // one index.
     Index index = machine_.applied().index;
     if (log_grew_) {
       const ProposalResult result = co_await Await<ProposalResult>(
@@ -234,6 +246,7 @@ Task<absl::Duration> StateCheck::Compare() {
           fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
       co_return kPauseFactor* took;
     }
+    // Ask the other members for their hashes one at a time, with the standbys last.
     Round round{own->revision(), machine_.members(), {{replica_.id(), *own}}};
     std::vector<MemberId> ids = round.members.All();
     std::ranges::sort(ids, {},
@@ -245,6 +258,7 @@ Task<absl::Duration> StateCheck::Compare() {
       request.set_to_member_id(id);
       const MemberRecord record = RecordOf(round.members, id).value_or(MemberRecord());
       for (const std::string& url : record.peer_urls) {
+        // Skip a member that has not joined yet or has already answered.
         if (record.node_uuid.empty() || round.answers.contains(id)) break;
         const auto answer =
             co_await context_.AwaitOnLoop<absl::StatusOr<std::string>>([&](auto done) {
@@ -288,6 +302,7 @@ bool StateCheck::Evaluate(const Round& round) {
     COVER("state_check.member_differs");
     const MemberId member = each.first;
     const bool outvoted = each.second;
+    // Act on a mismatch only when two comparisons in a row have the same outcome.
     const auto earlier = before.find(member);
     if (earlier == before.end() || earlier->second != outvoted) {
       differed_[member] = outvoted;
@@ -314,6 +329,8 @@ bool StateCheck::Evaluate(const Round& round) {
   return repeat;
 }
 
+// Tells each member whose state was copied from a snapshot that the copy is confirmed, provided
+// that its hash is witnessed or unanimous. That member then forgets where its state came from.
 void StateCheck::ConfirmSources(const Round& round) {
   const auto counts = [&](MemberId id) { return !IsStandby(round.members, id); };
   const auto all = static_cast<size_t>(std::ranges::count_if(round.members.All(), counts));
@@ -325,7 +342,7 @@ void StateCheck::ConfirmSources(const Round& round) {
   }
 }
 
-// If the call fails, a later check repeats it.
+// A failed RPC is not retried, because a later check sends the verdict again.
 void StateCheck::SendVerdict(const Round& round, MemberId member, Verdict verdict) {
   if (member == replica_.id()) return OnVerdict(round.answers.at(member), verdict);
   kvd::internal::StateHashRequest request;
@@ -340,13 +357,15 @@ void StateCheck::SendVerdict(const Round& round, MemberId member, Verdict verdic
   }
 }
 
+// Any peer could have sent the verdict `claimed`, so this asks the leader for the real one and acts
+// on the answer.
 void StateCheck::VerifyVerdict(const std::string& claimed) {
   const MemberId leader = replica_.leader();
   const std::optional<MemberRecord> record = RecordOf(replica_.Status().core.members, leader);
   if (!record || leader == replica_.id()) return;
   const auto answered = [this, claimed](const absl::StatusOr<std::string>& answer) {
-    // A 0.3.0 leader doesn't serve this RPC, so below kVerdictCallVersion trust the claimed verdict
-    // if the call fails.
+    // A leader that runs release 0.3.0 doesn't serve this RPC. So while the cluster version still
+    // allows such a leader, fall back to the claimed verdict if the RPC fails.
     if (!answer.ok() && machine_.cluster_version() >= kVerdictCallVersion) return;
     kvd::internal::StateHashRequest verdict;
     if (!ParseFromPeer(answer.value_or(claimed), verdict)) return;
@@ -369,6 +388,8 @@ void StateCheck::ServeVerdict(const std::string& request, absl::Duration /*timeo
 }
 
 void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
+  // Ignore a stale verdict: it is not about this member's latest hash, or a snapshot has since
+  // replaced the database.
   if (hash.SerializeAsString() != last_hash_ ||
       hashed_state_.lock() != machine_.backend().database())
     return;
@@ -384,7 +405,7 @@ void StateCheck::OnVerdict(const StateHash& hash, Verdict verdict) {
 
 void StateCheck::RaiseCorruptAlarm(MemberId member) {
   if (HasAlarm(*machine_.store().maintenance(), etcdserverpb::CORRUPT, member)) return;
-  // No retry: the next check finds the difference again.
+  // Failed proposals are not retried, because the next check will find the mismatch again.
   replica_.Propose(RaiseAlarmCommand(etcdserverpb::CORRUPT, member), kProposalTimeout,
                    [](const ProposalResult&) {});
   Propose(/*mismatch=*/true, [](const ProposalResult&) {});

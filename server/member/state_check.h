@@ -4,10 +4,10 @@
 // vote or raise alarms, but a standby is outvoted if it differs while the others agree.
 //
 // A snapshot inherits its sender's errors, so each state records its *sources*: the members that it
-// was copied from. A hash is *witnessed* only if two members agree on it and their states have no
-// source in common. A state's sources are cleared when its hash is witnessed or when all members
-// agree. Without the rule for unanimous agreement, a cluster that grew from one member could never
-// repair anyone.
+// was copied from. A hash is *witnessed* if two members agree on it and their states have no source
+// in common. A state's sources are cleared when its hash is witnessed, and also when all members
+// agree. The second rule is for a cluster that grew from one member: all its states share that
+// source, so no hash would ever be witnessed and no member could be repaired.
 //
 // Checks are at least one interval apart, or more if needed to keep hashing below 5% of a thread.
 // Members hash one at a time so that hashing never slows down a quorum. A member is skipped if it
@@ -37,19 +37,19 @@ inline constexpr char kStateHashCall[] = "state-hash";
 inline constexpr char kStateVerdictCall[] = "state-verdict";
 
 // One member's hash of its keys and their history up to `revision`. If `index` is not 0, the hash
-// also covers the leases, users and quotas at that index. In that case, `compacted` is set only if
-// the history was compacted after that entry.
+// also covers the leases, users and quotas at that log index, and `compacted` is set only if the
+// history has been compacted since then.
 using StateHash = kvd::internal::StateHashResponse;
 
-// Returns the members that differ from the best hash. A witnessed hash ranks first, then the most
-// frequent hash, and the leader's hash wins a tie. Ignores hashes taken at a different point in the
-// log or a different compacted revision than the leader's.
+// Returns the members whose hash differs from the best-supported one. A hash is best supported if
+// it is witnessed (see above), or otherwise if the most members report it; the leader's wins a tie.
+// Ignores hashes whose log position or compacted revision differs from the leader's.
 std::vector<MemberId> DivergentMembers(MemberId leader,
                                        const std::map<MemberId, StateHash>& answers);
 
-// Whether a quorum of voters agrees on a witnessed hash that differs from this member's. Returns
-// false if the answers come from different releases, because the majority's release may have the
-// bug.
+// Whether a quorum of voters agrees on a witnessed hash (see above) that differs from the hash of
+// `member`. Returns false if the members run different kvd releases, because the mismatch could
+// then be a bug in the majority's release.
 bool IsOutvoted(MemberId member, const raft::Members& members,
                 const std::map<MemberId, StateHash>& answers);
 
@@ -57,7 +57,7 @@ class StateCheck {
  public:
   StateCheck(NodeContext& context, Replica& replica, KvStateMachine& machine)
       : context_(context), replica_(replica), machine_(machine) {}
-  // Checks every `interval`, and repeats a check that has found a mismatch after `retry_pause`.
+  // Runs a check every `interval`. After a mismatch, it waits `retry_pause` and compares again.
   void Start(absl::Duration interval, absl::Duration retry_pause);
 
  private:
@@ -68,12 +68,13 @@ class StateCheck {
   };
 
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
-  // Hashes the state at `index`. If `index` is 0, as in requests from a 0.3.0 leader at cluster
-  // version 1, hashes at `revision` instead. Calls `done` on the node's loop.
+  // Hashes the state at log index `index`, or only the keys at `revision` if `index` is 0. (A 0.3.0
+  // leader sends index 0 at cluster version 1.) Calls `done` on the node's loop.
   void Hash(Revision revision, Index index,
             absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   Task<> Run();
-  Task<absl::Duration> Compare();  // Yields the minimum time until the next check.
+  Task<absl::Duration> Compare();
+  // Proposes a STATE_CHECK entry. With `mismatch`, the entry also records that the members differ.
   void Propose(bool mismatch, Replica::ProposalDone done);
   bool Evaluate(const Round& round);  // Returns true if the comparison must be repeated.
   void ConfirmSources(const Round& round);
@@ -89,7 +90,7 @@ class StateCheck {
   KvStateMachine& machine_;
   absl::Duration interval_;
   absl::Duration retry_pause_;
-  // Running value checks are cancelled when this is destroyed.
+  // Background calls to View::CheckValues hold a weak pointer to this, and stop when it expires.
   const std::shared_ptr<bool> alive_ = std::make_shared<bool>();
   std::optional<std::string> last_hash_;  // The last hash that this member has computed, encoded.
   std::weak_ptr<const Database> hashed_state_;  // The state from which `last_hash_` was computed.

@@ -30,14 +30,15 @@ bool SameInitialMembers(const InitialMembers& left, const InitialMembers& right)
   });
 }
 
-// Returns a suffix for the instruction to empty the data directory, telling the operator to restore
-// the backup again if there is one.
+// Several error messages tell the operator to empty the data directory. If the directory holds a
+// restored backup, this returns the text that such a message must add.
 std::string_view RestoreAgain(std::string_view backup) {
   return backup.empty() ? "" : " and restore the backup there again";
 }
 
-// Selects the first `count` processes, plus any others that have a backup. At most `count` of them
-// become voters. If there is a backup, only the processes that have it become voters.
+// Selects the initial members from the candidates in `disks`: the first `count` of them, plus any
+// others that hold a restored backup. At most `count` become voters, and the rest learners. If any
+// candidate holds a backup, only those that do become voters.
 InitialMembers ChooseInitialMembers(InitialMembers disks, size_t count) {
   const bool restores = HoldsBackup(disks);
   InitialMembers initial_members;
@@ -111,7 +112,8 @@ void Bootstrap::SetRequired(std::vector<ListedMember> required, size_t initial_m
   required_ = std::move(required);
   initial_member_count_ = initial_members;
   config_hash_ = std::move(config_hash);
-  // Rebuild `peers_`. Keep Peer::member, but drop responses that were checked against the old list.
+  // Rebuild `peers_`. Remember which peers are already members of a cluster, but drop their other
+  // Hello responses, because those were validated against the old list.
   std::map<std::string, Peer, std::less<>> old_peers = std::exchange(peers_, {});
   for (const ListedMember& listed : candidates) {
     if (listed.name == options_.name || peers_.contains(listed.name)) continue;
@@ -237,8 +239,8 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
     return output;
   }
   if (identity_.state == State::kStale) {
-    // The leader has accepted this process under `next_uuid`. Reset the data directory and join
-    // again.
+    // This disk's data is outdated, and the leader has accepted the process as a new member under a
+    // fresh UUID (Identity::next_uuid). Reset the data directory and join again with that UUID.
     output.begin_anew = true;
     return output;
   }
@@ -271,6 +273,7 @@ Bootstrap::Output Bootstrap::OnHelloResponse(const std::string& name, uint64_t r
     return output;
   }
   if (round + kRoundsKept > round_) peer.answers[round] = *response;
+  // Try to propose if there is no proposal yet, or if the initial members have changed since.
   const std::optional<InitialMembers> initial_members = AnsweringInitialMembers();
   if (!proposal_ || (initial_members &&
                      !SameInitialMembers(*initial_members, proposal_->record.initial_members()))) {
@@ -286,6 +289,8 @@ Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
       peers_.contains(from.name())) {
     OnMemberMet(from, output);
   }
+  // Remember a sender that holds a restored backup but is not among the required processes, so that
+  // no cluster is created without that backup (see CheckNoUnlistedBackup).
   if (!from.backup().empty() && from.token_hash() == options_.token_hash && !required_.empty() &&
       !IsRequired(from.name())) {
     unlisted_peer_ = from;
@@ -296,6 +301,8 @@ Bootstrap::Output Bootstrap::OnHelloRequest(const NodeStatus& from) {
 
 void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   Peer& peer = peers_.at(member.name());
+  // If the peer belongs to the cluster that this process promised to create, the coordinator has
+  // committed that record, and this process can become a member too.
   const bool missed_commit = identity_.state == State::kPromised &&
                              identity_.record->cluster_id() == member.cluster_id() &&
                              (halt_error_.ok() || total_loss_);
@@ -305,7 +312,8 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   } else if (missed_commit) {
     BecomeInitialMember(*identity_.record, output);
   } else if (discovery_ || !options_.backup.empty()) {
-    // Under discovery, the next Tick decides whether to join (JoinMembers).
+    // Only record the member. Under discovery, the next Tick decides whether to join its cluster.
+    // If this process holds a backup, CheckRestore reports any conflict.
     peer.answers.clear();
     peer.reason.clear();
     peer.member = member;
@@ -315,6 +323,7 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
   }
 }
 
+// Builds the error for a process that has found a running cluster of which it can't be a member.
 absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
   if (identity_.state == State::kPromised) {
     return FailedPrecondition(
@@ -359,6 +368,7 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
                                 name);
     }
   }
+  // A peer that has promised a third process's record can't accept one from this coordinator.
   if (IsCoordinator() && node_status.has_promise() && !IsMarkedAsFormed()) {
     const InitialMember& proposer = node_status.promise().initial_members(0);
     if (proposer.node_uuid() != identity_.node_uuid &&
@@ -396,8 +406,8 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
 }
 
 std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
-  // StatusOf omits the backup once the process has joined, and reports `next_uuid` if it is stale,
-  // so set both fields explicitly.
+  // This process's entry needs its current UUID and its backup. StatusOf may report the future UUID
+  // of a stale disk, and omits the backup after a join, so override both fields.
   NodeStatus self = StatusOf(options_, identity_);
   self.set_node_uuid(identity_.node_uuid);
   self.set_backup(options_.backup);
@@ -424,6 +434,7 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
       uuids.insert(initial_member.node_uuid());
       if (!initial_member.backup().empty()) backups.insert(initial_member.backup());
     }
+    // Every process must have its own disk UUID, and all restored backups must be identical.
     if (std::ssize(uuids) != initial_members.size() || backups.size() > 1) continue;
     return ChooseInitialMembers(std::move(initial_members), initial_member_count_);
   }
@@ -435,13 +446,14 @@ std::optional<InitialMembers> Bootstrap::AnsweringInitialMembers() const {
 Bootstrap::Output Bootstrap::OnBackup(BackupVerdict verdict) {
   Output output;
   backup_verdict_ = std::move(verdict);
+  // Withdraw the proposal if the backup that kvd restored automatically may no longer be used.
   if (options_.automatic_restore && backup_verdict_.restore == 0) proposal_.reset();
   if (!proposal_ && !JoinsAsAdded()) ProposeIfAllAnswered(output);
   return output;
 }
 
-// Whether the member's cluster was bootstrapped from the backup that this process holds.
-// Requires `options_.backup` to be set.
+// Whether `member` belongs to a cluster that was bootstrapped from the same backup that this
+// process holds. Requires `options_.backup` to be set.
 bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
   return std::ranges::count(member.promise().initial_members(), options_.backup,
                             &InitialMember::backup) > 0;
@@ -449,6 +461,7 @@ bool Bootstrap::BeganWithOwnBackup(const NodeStatus& member) const {
 
 bool Bootstrap::KeepsBackupFrom(const NodeStatus& member) const {
   if (options_.backup.empty()) return false;
+  // The only exception is an unlisted process whose backup the cluster already started from.
   const bool unlisted = !required_.empty() && !IsRequired(options_.name);
   return !unlisted || !BeganWithOwnBackup(member);
 }
@@ -530,6 +543,7 @@ void Bootstrap::ProposeIfAllAnswered(Output& output) {
     if (backup_verdict_.wait.empty() || restores_own) output.restore = backup_verdict_.restore;
     return;
   }
+  // Also wait if the backup that kvd restored automatically is not currently approved for use.
   if (options_.automatic_restore && !backup_verdict_.wait.empty() && backup_verdict_.restore == 0)
     return;
   // If a record is already stored, for example from before a crash, reuse it as long as it still
@@ -603,6 +617,7 @@ void Bootstrap::BootstrapIfAllPromised(Output& output) {
 void Bootstrap::BecomeInitialMember(const BootstrapRecord& record, Output& output) {
   output.persist = identity_.Bootstrapped(options_.name, record);
   output.requests.clear();
+  // The coordinator sends a Hello to the other initial members, which tells them of the commit.
   if (!proposal_) return;
   for (const InitialMember& initial_member : record.initial_members()) {
     if (initial_member.name() == options_.name) continue;
@@ -691,7 +706,8 @@ bool Bootstrap::HasExpectedInitialMembers(const BootstrapRecord& record) const {
 absl::Status Bootstrap::CheckNoOtherPromise(std::string_view proposer_uuid) const {
   if (identity_.state != State::kPromised) return absl::OkStatus();
   const InitialMember& promised = identity_.record->initial_members(0);
-  // A proposer may replace or abandon its own record, because it knows the record is uncommitted.
+  // The promise is no obstacle if the new record comes from the same proposer, or if this process
+  // proposed the old one itself. Only the proposer knows that its record was never committed.
   if (promised.node_uuid() == proposer_uuid || promised.node_uuid() == identity_.node_uuid)
     return absl::OkStatus();
   return FailedPrecondition(
@@ -716,7 +732,8 @@ Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
 
 NodeStatus Bootstrap::node_status() const {
   NodeStatus node_status = StatusOf(options_, identity_);
-  // Do not report HALTED if `total_loss_` is set, because the process still looks for members.
+  // A process that halted because all members lost their data still looks for members and can
+  // resume, so it does not report HALTED to its peers.
   if (!halt_error_.ok() && !total_loss_) node_status.set_state(ToWire(State::kHalted));
   node_status.set_config_hash(config_hash_);
   node_status.set_list(ListText(required_));

@@ -52,8 +52,8 @@
 
 namespace kv::cluster {
 
-// Settings for discovery. The candidates for membership are the --join entries or the pods of a
-// StatefulSet. Only one process at a time uses each candidate's name.
+// Settings for discovery mode, in which the candidates for membership are the --join entries or the
+// pods of a StatefulSet. No two processes may use the same candidate name at the same time.
 struct Discovery {
   // The --join entries, in order. Only these processes can bootstrap a cluster. Empty in a
   // StatefulSet, where pods are named `<pod_prefix>-<ordinal>` and the platform provides the count.
@@ -62,7 +62,8 @@ struct Discovery {
   std::function<std::vector<std::string>(const std::string& name)> pod_urls;
   size_t max_initial_members = 3;  // Any further processes join afterwards.
   bool has_marker = false;
-  // Lets a single process bootstrap without a bootstrap marker (--initial-cluster-state=new).
+  // Lets a single process create a cluster even though there is no bootstrap marker to show that
+  // none existed before. Set by --initial-cluster-state=new.
   bool may_bootstrap_alone = false;
   // Whether a lost cluster is automatically replaced by a new, empty one. This applies only if the
   // pods have no persistent volumes (BootstrapMarker::ephemeral).
@@ -86,30 +87,34 @@ struct BootstrapOptions {
   std::string version;
   uint32_t max_cluster_version = 1;
   bool cluster_exists = false;  // --initial-cluster-state=existing
-  std::string backup{};         // See NodeStatus.backup. Overrides `cluster_exists`.
-  bool log_corrupt = false;     // The log is corrupt, but may hold writes that no other member has.
-  bool asks_backup = false;     // Wait for OnBackup before creating an empty cluster.
-  // kvd chose `backup` itself, and may use it only while BackupVerdict::restore is set.
+  // Describes the backup that was restored into the data directory, or is empty if there is none.
+  // With a backup, the process creates a new cluster even if `cluster_exists` is set.
+  std::string backup{};
+  bool log_corrupt = false;  // The log is corrupt, but may hold writes that no other member has.
+  bool asks_backup = false;  // Wait for OnBackup before creating an empty cluster.
+  // Whether kvd restored `backup` automatically, rather than at an operator's request. Such a
+  // backup may be used only while BackupVerdict::restore is nonzero.
   bool automatic_restore = false;
   bool needs_backup = false;  // --restore-from: never create an empty cluster.
 };
 
-// What a process without data may do, given the contents of the continuous backup.
+// Tells a process without data whether to create an empty cluster, restore one or wait, based on
+// what the continuous backup (--backup-url) contains.
 struct BackupVerdict {
-  std::string wait{};  // Why it must not create an empty cluster. Empty if it may.
+  std::string wait{};  // If non-empty, the reason to wait instead of creating an empty cluster.
   // The ID of the cluster to restore, or 0. The coordinator restores it once all peers have
   // responded.
   uint64_t restore = 0;
 };
 
-// Returns the part of a process's status that follows from its settings and its identity.
+// Returns a NodeStatus with only those fields set that derive from `options` and `identity`.
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
 // Builds a process's entry for the bootstrap record from its status. The member ID is left unset.
 InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
 
 class Bootstrap {
  public:
-  // A request to another process. Its response is an input.
+  // A request to another process. The driver passes the response to the matching On*Response.
   struct Request {
     enum class Kind { kHello, kPrepare, kJoin };
     Kind kind = Kind::kHello;
@@ -118,7 +123,7 @@ class Bootstrap {
     std::optional<BootstrapRecord> record{};  // The record to prepare.
   };
 
-  // The actions for the driver, in this order.
+  // The actions that the driver must carry out, in the order of these fields.
   struct Output {
     std::optional<Identity> persist;  // Must be durable before any action below.
     // The response to a Prepare or Forget request. A rejection is FAILED_PRECONDITION.
@@ -129,7 +134,8 @@ class Bootstrap {
     bool read_marker = false;                     // Answered by OnMarkerRead.
     bool read_desired = false;                    // Answered by OnDesiredCount.
     bool read_names = false;                      // Answered by OnNames.
-    // A former member must reset its data directory. If this is set, no other field is.
+    // Tells a former member to reset its data directory and start over as a new process. If this is
+    // set, all other fields are unset.
     bool begin_anew = false;
     // The process must restore a backup and start over. The value is the ID of the cluster to
     // restore from --backup-url, or 0 for --restore-from.
@@ -143,7 +149,8 @@ class Bootstrap {
   Bootstrap(const Bootstrap&) = delete;
   Bootstrap& operator=(const Bootstrap&) = delete;
 
-  // Responses may arrive late, twice or never, but a response to kJoin arrives exactly once.
+  // The inputs of the state machine. A response to Hello or Prepare may arrive late, twice or
+  // never, but the driver must deliver exactly one result for each join request.
   Output Tick();  // Begins a round. Call it about once a second.
   Output OnHelloResponse(const std::string& name, uint64_t round,
                          const absl::StatusOr<NodeStatus>& response);
@@ -186,8 +193,8 @@ class Bootstrap {
  private:
   struct Peer {
     ListedMember listed;
-    bool required = false;  // It is listed or within the desired count, so it must respond.
-    bool named = false;     // It has a DNS record, so it must respond.
+    bool required = false;  // A listed member or a desired pod. Bootstrapping waits for it.
+    bool named = false;     // A pod with a DNS record. Bootstrapping waits for it too.
     std::map<uint64_t, NodeStatus> answers;  // The usable responses of recent rounds, by round.
     std::optional<NodeStatus> member;        // Set if the peer was a member in `member_round`.
     uint64_t member_round = 0;
@@ -204,7 +211,7 @@ class Bootstrap {
     std::string names;
     std::string marker;
     std::string alone;
-    std::string finish_update;  // See DesiredCount.
+    std::string finish_update;  // The kubectl command that unblocks a stuck rolling update.
   };
 
   // Called when this process, not yet a member, hears from a member of some cluster.
@@ -230,7 +237,7 @@ class Bootstrap {
   void BootstrapIfAllPromised(Output& output);
   void BecomeInitialMember(const BootstrapRecord& record, Output& output);
   absl::Status ContradictionWith(const NodeStatus& member) const;
-  // The source of names and addresses, for error messages.
+  // Names where the peers' names and addresses came from (such as "--join"), for error messages.
   std::string_view Source() const;
   // Fails if this process cannot bootstrap a cluster together with the peer.
   absl::Status CheckPeer(const Peer& peer, const NodeStatus& node_status) const;
@@ -259,8 +266,9 @@ class Bootstrap {
   void ReadPlatform(Output& output);
   bool IsNamed(std::string_view name) const;
   bool MustKnowNames() const;
-  std::vector<const NodeStatus*> Members() const;  // The members that have answered lately.
-  // Asks a member to add this process, or halts. Returns false if no member has responded.
+  std::vector<const NodeStatus*> Members() const;  // Peers recently seen to be cluster members.
+  // Tries to join the cluster of the members that have responded, and halts if their responses are
+  // inconsistent. Returns false if no member has responded.
   bool JoinMembers(Output& output);
   absl::Status CheckMembersAgree(const std::vector<const NodeStatus*>& members) const;
   // Fails if this process must not ask to join the given member's cluster yet.
@@ -270,7 +278,8 @@ class Bootstrap {
   bool HasMarker() const { return discovery_ && discovery_->has_marker; }
   bool MayReplaceMarked() const;  // Whether a new cluster may replace the one in the marker.
   bool MarkerAllowsBootstrap() const;
-  // Once a cluster has formed, the coordinator may ignore old promises and propose a new record.
+  // Whether the bootstrap marker says that a cluster has formed. If so, the coordinator may ignore
+  // old promises when it proposes a new record.
   bool IsMarkedAsFormed() const {
     return marker_ && marker_->phase == BootstrapMarker::Phase::kFormed;
   }
@@ -285,7 +294,8 @@ class Bootstrap {
   const std::optional<Discovery>& discovery_ = options_.discovery;
   const Identity& identity_;
   uint64_t round_ = 0;
-  // The listed members, or the desired pods by ordinal. Empty while the count is unknown.
+  // The processes that must respond before a cluster is created: the listed members, or the desired
+  // pods in ordinal order. Empty while the desired count is unknown.
   std::vector<ListedMember> required_;
   size_t initial_member_count_ = 0;  // How many entries of `required_` are initial members.
   std::map<std::string, Peer, std::less<>> peers_;

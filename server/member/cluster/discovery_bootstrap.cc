@@ -1,15 +1,16 @@
 // The part of Bootstrap that implements discovery: a process without data joins the cluster that it
 // finds, or bootstraps one together with the other empty processes.
 //
-// It sends a Hello to every --join entry or desired pod. If one is a member, it asks that member to
-// add it. If all are empty, the first few run the protocol in bootstrap.h and the rest join later,
-// so bootstrapping waits until all have responded. On an inconsistency the process never exits, but
+// The process sends a Hello to every --join entry or desired pod. If one of them is a member, the
+// process asks it for admission. If all of them respond and are empty, the first few run the
+// protocol in bootstrap.h and the rest join later. On an inconsistency the process never exits, but
 // stays up as HALTED and reports the reason.
 //
-// The optional bootstrap marker (platform.h) survives the loss of all disks. The coordinator sets
-// it to "forming F" before becoming a member of F, and once it says "formed", no second cluster is
-// bootstrapped. If the marker is absent or ignored, the desired count could be too low to reveal
-// every member, so every pod with a DNS record must respond as well.
+// The optional bootstrap marker (platform.h) is a record kept by the platform, so it survives the
+// loss of all disks. The coordinator sets it to "forming" with the new cluster's ID before becoming
+// a member, and once it says "formed", no second cluster is bootstrapped. Without that protection,
+// a member could be overlooked because its pod is beyond the desired replica count. So if the
+// marker is absent or ignored, every pod with a DNS record must respond as well.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -29,8 +30,9 @@ constexpr uint64_t kPlatformRounds = 5;
 // A desired count above this limit must be a mistake.
 constexpr uint64_t kDesiredCountMax = raft::kMembersMax;
 
-// Drops the members of a replaced cluster (force.h), because they will soon stop. If any member has
-// a leader, also drops the members that have none.
+// Returns the members that are best asked for admission. It leaves out members of a cluster that a
+// forced recovery has replaced (force.h), because they will soon stop. If any of the remaining
+// members knows a leader, it also leaves out those that don't.
 std::vector<const NodeStatus*> PreferredJoinTargets(std::vector<const NodeStatus*> members) {
   std::erase_if(members, [all = members](const NodeStatus* member) {
     return std::ranges::any_of(
@@ -210,8 +212,8 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
         identity_.cluster_id, first.name(), first.cluster_id());
   }
   if (identity_.state != State::kPromised) return absl::OkStatus();
-  // This process has promised to bootstrap a different cluster. It may join only if that cluster's
-  // proposer is among `members`, because the promised cluster can then never form.
+  // This process has promised to bootstrap a different cluster. If the proposer of that cluster is
+  // now among `members`, the promised cluster can never form, so it is safe to join this one.
   const std::string& proposer = identity_.record->initial_members(0).node_uuid();
   const bool promise_is_void = std::ranges::any_of(
       members, [&proposer](const NodeStatus* member) { return member->node_uuid() == proposer; });
@@ -220,6 +222,8 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
 
 absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
   const bool is_corrupt = identity_.state == State::kStale && options_.log_corrupt;
+  // A corrupt log may hold the only copy of some writes, so don't discard it to join an unrelated
+  // cluster. (The message is printed after "waiting for:".)
   if (is_corrupt && identity_.superseded_by == 0 && member.cluster_id() != identity_.cluster_id) {
     return FailedPrecondition("an operator, because \"{}\" is a member of another cluster, {:x}",
                               member.name(), member.cluster_id());
@@ -256,6 +260,8 @@ bool Bootstrap::MayPropose(const InitialMembers& initial_members) {
   return false;
 }
 
+// The cluster in the marker may be replaced if its pods had no persistent volumes, or if the new
+// cluster is restored from its backup.
 bool Bootstrap::MayReplaceMarked() const {
   if (!marker_) return false;
   if (marker_->ephemeral && discovery_->replaces_ephemeral) return true;
@@ -292,6 +298,8 @@ bool Bootstrap::IsTotalLoss() {
 
 void Bootstrap::OnAllPromised(Output& output) {
   const BootstrapRecord& record = proposal_->record;
+  // With a bootstrap marker, this runs twice: first to write "forming" to the marker, and again to
+  // become a member once that write has succeeded.
   if (!HasMarker()) return BecomeInitialMember(record, output);
   if (writing_marker_ || !marker_) return;
   const bool marker_has_record = marker_->cluster_id == record.cluster_id();
@@ -356,8 +364,8 @@ absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
         "answered and none has data",
         marker_->cluster_id);
   }
-  // Also accept the ID of one of the cluster's backup timelines, because that may be the only ID
-  // that `kvctl recover plan` can print.
+  // A backup that has forked stores each of its histories (timelines) under a variant of the
+  // cluster ID. Accept those variants too, because `kvctl recover plan` may know no other ID.
   if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
     return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
                               cluster_id);

@@ -39,6 +39,8 @@ ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
           recovery::NewForceRequest(ToApi(facts.self), facts.given_up, kDiscardNewer))};
 }
 
+// Allows the forced recovery unless another disk or the backup may have writes that this member
+// lacks. The operator can skip this check with kDiscardNewer.
 ForceDecision DecideByData(const ForceFacts& facts) {
   if (facts.discards_newer) return {};
   const recovery::Disk self = ToApi(facts.self);
@@ -68,8 +70,8 @@ ForceDecision DecideByData(const ForceFacts& facts) {
   if (const recovery::Backup* backup = recovery::NewerBackup(others, self)) {
     return refuse("the backup " + backup->url(), recovery::LastOf(*backup));
   }
-  // If the backup has several timelines, any of them might continue this member's log, so reject
-  // the request if one of them is newer.
+  // The backup may have forked into several histories (timelines). Any of them might continue this
+  // member's log, so reject the request if one of them is newer.
   for (const recovery::Backup& backup : others.backups()) {
     if (recovery::IsNewerTimeline(others, backup, self)) {
       return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id()),
@@ -104,6 +106,7 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
   if (successor != 0)
     return AlreadyReplaced(facts, "another process knows its successor,", successor);
+  // The operator has named the successor of a fork, which may be replaced even while it runs.
   if (facts.given_up != self.cluster_id()) return DecideByData(facts);
   std::set<MemberId> answering;
   if (!self.holds().log_corrupt() && !self.holds().stale()) answering.insert(self.member_id());

@@ -6,8 +6,9 @@
 // elect one, or if another disk or the backup has newer data. It is ignored if the cluster has
 // already been replaced, because this member's data is then outdated.
 //
-// After a fork (fork.h), the operator may instead name the successor cluster. This member's data
-// then replaces the successor, even if that is still running.
+// An earlier forced recovery may have caused a fork (fork.h), in which both the old cluster and its
+// successor have writes. The operator may then name the successor instead, and this member's data
+// replaces it even if it is still running.
 #pragma once
 
 #include <cstdint>
@@ -24,22 +25,22 @@ using recovery::kDiscardNewer;
 
 // The value of --force-new-cluster.
 struct ForceOptions {
-  // The ID of the lost cluster, or 0 if the flag does not name this member. The flag is ignored
-  // unless this is the member's own cluster or, after a fork, that cluster's successor.
+  // The ID of the cluster to abandon, or 0 if the flag is unset or names another member. The flag
+  // takes effect only if this is the member's own cluster or, after a fork, its successor.
   uint64_t cluster_id = 0;
-  bool discards_newer = false;  // The flag has the suffix kDiscardNewer.
+  bool discards_newer = false;  // The flag ends in ":discard-newer", so newer data may be lost.
   std::string request;          // The flag's whole text.
 };
 
-// A rejected request never takes effect later. To retry, the operator appends a number such as ":2"
-// to the flag. Returns that number, if any.
+// Returns the retry number at the end of a --force-new-cluster value, if it has one. A value that
+// was rejected once never takes effect, so to retry, the operator appends a number such as ":2".
 std::optional<uint16_t> ForceRequestNumber(std::string_view request);
 // Returns a number that none of the rejected requests used, or 0 if none was rejected.
 uint32_t NextForceNumber(const std::vector<std::string>& refused);
 
 struct ForceFacts {
   NodeStatus self;        // `self.holds` must be set.
-  uint64_t given_up = 0;  // The cluster that the operator has named.
+  uint64_t given_up = 0;  // The ID of the cluster that --force-new-cluster abandons.
   bool discards_newer = false;
   RecoveryFacts others{};
   std::optional<BootstrapMarker> marker{};

@@ -21,8 +21,8 @@ bool MayWriteData(const Entry& entry) {
 }
 
 bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> entries) {
-  // If this log is no newer than `kept`, the other log has all its committed entries (Raft thesis
-  // §3.6.1).
+  // If this log is no newer than the other log, which ends at `kept`, then the other log has every
+  // entry that is committed in this one (Raft thesis §3.6.1).
   if (!IsNewer(entries.empty() ? base : entries.back()->position(), kept)) return false;
   // True if the other log has the entry `at`, and so all earlier entries (Log Matching, §3.5).
   const auto is_kept = [kept](Position at) {
@@ -32,6 +32,7 @@ bool MayHaveWritesAfter(Position kept, Position base, std::span<const EntryPtr> 
     if (is_kept(entry->position())) return false;
     if (MayWriteData(*entry)) return true;
   }
+  // The entries up to `base` are compacted, so assume a write unless the other log has them.
   return !is_kept(base);
 }
 
@@ -70,9 +71,13 @@ std::vector<std::string> DescribeForks(const NodeStatus& self,
   std::map<uint64_t, std::set<std::string>> names;
   for (const NodeStatus* disk : ResponsesWithLog(seen)) {
     const Ancestor* ancestor = FindAncestor(self.ancestors(), disk->cluster_id());
+    // A member of an ancestor has not forked if our cluster kept at least as much of the log as
+    // that member has.
     const bool is_behind =
         ancestor != nullptr && !IsNewer(LastOf(*disk), ToPosition(ancestor->kept()));
     if (is_behind || disk->holds().stale()) continue;
+    // The process shares history with our cluster if it names our cluster as its successor, or if
+    // its cluster is one of our ancestors or also replaced one of them.
     const auto is_shared = [disk](const Ancestor& own) {
       return own.cluster_id() == disk->cluster_id() || Replaces(*disk, own.cluster_id());
     };

@@ -28,7 +28,8 @@ const Ancestor* FindAncestor(const Ancestors& ancestors, uint64_t cluster_id);
 // Whether the process belongs to a cluster that has replaced the given one.
 bool Replaces(const NodeStatus& process, uint64_t cluster_id);
 
-// A running member of the newest cluster that has replaced `cluster_id`, or null.
+// Returns a running member of the newest cluster that has replaced `cluster_id`, or null. Here and
+// below, `seen` holds the other processes' responses to a Hello.
 const NodeStatus* FindSuccessor(uint64_t cluster_id, const std::vector<PeerStatus>& seen);
 
 // Returns a cluster that has replaced `cluster_id` according to `seen`, or 0 if there is none.

@@ -14,6 +14,7 @@ namespace pb = ::kvd::internal;
 
 absl::Status Malformed(std::string_view what) { return InvalidArgument("malformed {}", what); }
 
+// Encodes `list` unambiguously, as input for a hash.
 std::string Text(const std::vector<ListedMember>& list) {
   std::string text;
   for (const ListedMember& listed : list) {
@@ -29,6 +30,7 @@ std::string Text(const std::vector<ListedMember>& list) {
 std::string EncodeHello(const NodeStatus& from, const std::string& to_name) {
   Hello hello;
   *hello.mutable_self() = from;
+  // The STALE state is internal to a process. Peers see it as HALTED.
   if (from.state() == pb::STALE) hello.mutable_self()->set_state(pb::HALTED);
   hello.set_to_name(to_name);
   return hello.SerializeAsString();

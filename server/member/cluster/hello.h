@@ -21,7 +21,8 @@ std::string EncodeHello(const NodeStatus& from, const std::string& to_name = "")
 absl::StatusOr<Hello> DecodeHello(std::string_view bytes);
 absl::StatusOr<NodeStatus> DecodeHelloResponse(std::string_view bytes);
 
-// Prepare sends a bootstrap record and returns a status. Rejections decode as FAILED_PRECONDITION.
+// The request of the "prepare" call is a bootstrap record, and its response is a status (the
+// verdict). A rejection decodes as FAILED_PRECONDITION.
 std::string EncodeRecordRequest(const BootstrapRecord& record);
 absl::StatusOr<BootstrapRecord> DecodeRecordRequest(std::string_view bytes);
 std::string EncodeVerdict(const absl::Status& verdict);
@@ -35,7 +36,8 @@ std::string ListText(const std::vector<ListedMember>& list);
 std::string HashToken(std::string_view token);
 // Hashes what all initial members must share: the token, protocol version and --initial-cluster.
 std::string HashConfiguration(std::string_view token, const std::vector<ListedMember>& list);
-// The same for discovery: the token, the candidate processes and the number of initial members.
+// Like HashConfiguration, but for a bootstrap with discovery. Hashes the token, the candidate
+// processes and the number of initial members.
 std::string HashDiscoverySettings(std::string_view token_hash,
                                   const std::vector<ListedMember>& candidates,
                                   size_t initial_members);

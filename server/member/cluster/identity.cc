@@ -12,8 +12,8 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
-// Formats 1 and 2, which 0.3.0 writes, end after `published_urls`. That release ignores the fields
-// that follow in format 3, so a rollback can still read the file.
+// Release 0.3.0 writes formats 1 and 2, which end after `published_urls`. It ignores the fields
+// that format 3 appends, so the file is still readable after a rollback.
 constexpr uint32_t kNewestFormat = 3;
 
 void PutUrls(std::string& body, const std::vector<std::string>& urls) {

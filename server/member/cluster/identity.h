@@ -41,8 +41,8 @@ namespace kv::cluster {
 
 // Where the log of every new member begins (raft::StoredState). A log that ends here has no data.
 inline constexpr Position kBootstrapPosition{.index = 1, .term = 1};
-// Where the log of a restored member begins. It is after kBootstrapPosition, so that a member
-// without data receives a snapshot instead of keeping its empty state.
+// Where the log of a member that was restored from a backup begins. It is after kBootstrapPosition,
+// so that the leader sends a snapshot to any member that starts without data.
 inline constexpr Position kRestoredPosition{.index = 2, .term = 1};
 
 enum class State {
@@ -64,7 +64,8 @@ inline std::string_view ToString(State state) { return NodeState_Name(ToWire(sta
 
 using InitialMember = kvd::internal::InitialMember;
 using InitialMembers = google::protobuf::RepeatedPtrField<InitialMember>;
-using BootstrapRecord = kvd::internal::BootstrapRecord;  // The record F of bootstrap.h.
+// The new cluster's ID and initial members. The diagram above and bootstrap.h call it F.
+using BootstrapRecord = kvd::internal::BootstrapRecord;
 bool HoldsBackup(const InitialMembers& initial_members);
 const InitialMember* FindInitialMember(const BootstrapRecord& record,
                                        std::string_view name);  // May be null.
@@ -76,19 +77,21 @@ struct Identity {
   uint64_t cluster_id = 0;  // Both ids are 0 while the disk is BLANK or PROMISED.
   MemberId member_id = 0;
   std::string name;  // The member's name. Set once it has promised or joined.
-  // Whether the log and the state were created. If so, a missing log means lost data. If not, the
-  // member has sent no Raft message, and the next start creates them.
+  // Whether the Raft log and the state machine were created on disk. If true, a missing log means
+  // that data was lost. If false, the member has sent no Raft message yet, so the next start can
+  // safely create them.
   bool initialized = false;
   std::optional<BootstrapRecord> record;  // Set if this member took part in a bootstrap.
-  // Whether the bootstrap marker has confirmed this cluster, so that clients may be served.
+  // Whether the bootstrap marker (platform.h) has confirmed this cluster. If the platform has a
+  // marker, the member serves clients only after that.
   bool formed = false;
   // The lost cluster that this member's cluster replaces (force.h), or 0.
   uint64_t supersedes = 0;
   // The cluster that has replaced this member's cluster, or 0. If the state is still MEMBER, the
   // log may have writes that the successor lacks (fork.h).
   uint64_t superseded_by = 0;
-  // The UUID that a REMOVED or STALE disk will have after its reset. It is stored before any data
-  // is moved, so that a restart after a crash uses the same UUID.
+  // The UUID that a REMOVED or STALE disk gets when it is reset to BLANK. It is stored before the
+  // old data is moved aside, so that a restart after a crash uses the same UUID.
   std::string next_uuid;
   // The peer URLs that this member has last published. It publishes again only if its settings
   // change, so that it does not undo a `member update`.
@@ -97,12 +100,13 @@ struct Identity {
   // former addresses that this member must no longer dial (server/member/relocation.h).
   std::vector<std::string> listed_urls{};
   std::vector<std::string> replaced_urls{};
-  // The member recently bootstrapped an empty cluster alone, so it might really be a member of
-  // another cluster whose data directory was lost (server/member/probation.h).
+  // True if this member recently bootstrapped an empty single-member cluster. That might be a
+  // mistake: it could be a member of another cluster that has lost its data directory
+  // (server/member/probation.h).
   bool on_probation = false;
-  // Set if, during probation, another cluster contacted this process as one of its members: that
-  // cluster's ID, and the member ID that it expected. `claimed_as` is 0 if that member was added
-  // but never started.
+  // If another cluster contacts this process as one of its members during probation, these record
+  // that cluster's ID and the member ID that it expected. `claimed_as` is 0 if that member was
+  // added but never started.
   uint64_t claimed_by = 0;
   MemberId claimed_as = 0;
   friend bool operator==(const Identity&, const Identity&) = default;
@@ -127,7 +131,7 @@ absl::StatusOr<std::optional<Identity>> ReadIdentity(rocksdb::Env* env, const st
 // Replaces the file atomically, and syncs it.
 absl::Status WriteIdentity(rocksdb::Env* env, const std::string& path, const Identity& identity);
 
-// 32 hexadecimal digits from 128 random bits.
+// Formats 128 random bits as 32 hexadecimal digits.
 std::string MakeNodeUuid(uint64_t high, uint64_t low);
 
 }  // namespace kv::cluster

@@ -24,8 +24,9 @@ JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
   return {.kind = JoinAnswer::GRANTED, .reason = {}, .member_id = id, .change = std::move(change)};
 }
 
-// Requires a prior `member add`, unless the cluster was created with discovery and still uses it.
-// TLS alone is not enough: with a shared CA, a client certificate also opens the peer port.
+// Fails if the process wants to join without a prior `member add`. That is allowed only if the
+// cluster was created with discovery and still uses it. A valid TLS certificate is not enough to
+// join, because with a shared CA, the peer port also accepts client certificates.
 absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
   if (request.added()) return absl::OkStatus();
@@ -61,8 +62,8 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
   return absl::OkStatus();
 }
 
-// The response to a process that conflicts with a connected member, which must not be removed. The
-// process retries, because that member may have just died.
+// Tells a process to retry because it has the same name, address or disk as member `id`, which is
+// still connected. The refusal is not final, because that member may have just died.
 JoinDecision RetryWhileConnected(const raft::Members& members, MemberId id) {
   return Retry(fmt::format(
       "{} is still connected, and has the same name, address or disk as this process; if both keep "
@@ -100,7 +101,8 @@ absl::Status CheckPodDesired(const ReconcilerOptions& options, const JoinRequest
                             facts.desired->count, request.name());
 }
 
-// Fails if the address or the name belongs to a member that the leader must not replace.
+// Fails if another member already has the requested address or name. A managed member with the same
+// name doesn't count, because the process may replace it (see CheckReplaceable).
 absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& request,
                            const JoinFacts& facts) {
   for (const MemberId id : members.All()) {
@@ -160,8 +162,8 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
   const std::vector<MemberId> same_name_ids = ManagedMembersNamed(members, record.name);
   const VoterLimit limit = LimitFor(options, members, record);
   const size_t catching_up = CountCatchingUp(options, members, facts.activities);
-  // Learners that will only become standbys may catch up slowly, so the replacement for a lost
-  // voter doesn't wait for them.
+  // If standbys are enabled, the learners that are catching up may never get a vote, so they must
+  // not delay the replacement of a lost voter.
   const bool replaces_voter =
       limit.standbys &&
       std::ranges::any_of(same_name_ids, std::bind_front(&raft::Members::IsVoter, &members));

@@ -14,11 +14,12 @@ namespace {
 
 using LoneKind = LoneDecision::Kind;
 
-constexpr absl::Duration kDoubtfulPeerTimeout = absl::Minutes(2);  // Timeout for Others::doubtful.
+// How long to wait for a response from a process that might not exist (Others::doubtful).
+constexpr absl::Duration kDoubtfulPeerTimeout = absl::Minutes(2);
 constexpr VoterLimit kOneVoter{.max_voters = 1, .standbys = true};
 
-// Whether the cluster has standbys or is configured for one voter plus standbys. The latter covers
-// pods that are not standbys yet or were removed while offline.
+// Whether the cluster has standbys, or is configured for one voter plus standbys. The configuration
+// matters because the other pods may not be standbys yet, or may have been removed while offline.
 bool RunsWithStandbys(const raft::Members& members) {
   return std::ranges::any_of(members.All(), [&members](MemberId id) {
     const VoterLimit limit = RecordOf(members, id).value_or(MemberRecord()).limit;
@@ -26,7 +27,8 @@ bool RunsWithStandbys(const raft::Members& members) {
   });
 }
 
-// Decides from one answer whether this disk is an old copy, or whether that is not known yet.
+// Checks one peer's response. Returns kStale if it proves that our data directory is an old copy,
+// kWaits if the peer can't tell yet, and the default (kLeads) if it raises no objection.
 LoneDecision DecideFromResponse(const LoneVoter& self, const NodeStatus& other) {
   const bool gone = StateOf(other) == State::kRemoved || self.members.IsRemoved(other.member_id());
   if (other.cluster_id() != self.cluster_id || gone) return {};
@@ -77,7 +79,8 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     for (const ListedMember& candidate : discovery.join_list) add(candidate, /*exists=*/false);
     return others;
   }
-  // Trust `names` only if it includes this process. Otherwise it is outdated or another Service's.
+  // `names` lists the pods found in DNS. Consider it complete only if it includes this process,
+  // because otherwise it is outdated or belongs to another Service.
   const bool has_names = names.ok() && std::ranges::find(*names, name) != names->end();
   const bool has_count = desired && desired->kind == DesiredCount::Kind::kCount &&
                          desired->count > 0 && desired->count <= raft::kMembersMax;
@@ -85,6 +88,8 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
     for (const std::string& each : *names) add(discovery.Pod(each), /*exists=*/true);
   }
   if (has_count) {
+    // A desired pod that is missing from a complete DNS list might not exist. Without such a list,
+    // assume that every desired pod exists.
     for (const ListedMember& candidate : discovery.Pods(desired->first, desired->count))
       add(candidate, /*exists=*/!has_names);
   }
@@ -117,8 +122,8 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
         return decision;
       }
       reason = std::move(decision.reason);
-      // A response from a member that is not in our member list suggests an old copy, so wait
-      // without a time limit.
+      // This peer is in our cluster but not in our member list. That suggests that our data
+      // directory is an old copy, so wait without a time limit.
       if (!reason.empty() && !self.members.IsMember(node_status->member_id()))
         has_time_limit = false;
     } else if (waited < kDoubtfulPeerTimeout || !others.doubtful.contains(who.name)) {

@@ -41,16 +41,20 @@ struct LoneVoter {
 struct Others {
   std::vector<ListedMember> listed;
   std::set<std::string> doubtful;  // The names in `listed` whose process might not exist.
-  std::string unknown;             // Set to the reason if both the count and the names are unknown.
-  std::string uncounted;           // Set to the reason if only the count is unknown.
+  // These explain why `listed` may be incomplete, and are otherwise empty. `unknown` is set if
+  // neither the desired member count nor the pod names are known, `uncounted` if only the count is
+  // missing.
+  std::string unknown;
+  std::string uncounted;
 };
-// Returns the potential peers of the process called `name`. With --join, `desired` and `names` are
-// ignored. `desired` is empty if the platform provides no count.
+// Returns the potential peers of the process called `name`. `names` lists the pods found in DNS,
+// and `desired` is empty if the platform provides no member count. With --join, both are ignored.
 Others FindOthers(const Discovery& discovery, const std::string& name,
                   const std::optional<DesiredCount>& desired,
                   const absl::StatusOr<std::vector<std::string>>& names);
 
-// The members that might still show that the leader's disk was an old copy.
+// The members that have not responded yet. Any of them might still prove that the leader started
+// from an old copy of its data directory.
 struct Unconfirmed {
   std::set<MemberId> members{};
   Index last_index = 0;  // The last index of the leader's log when it started.
@@ -70,7 +74,8 @@ struct LoneDecision {
   std::string reason{};       // The reason to wait, or the evidence for an old copy.
   Unconfirmed unconfirmed{};  // Set with kLeads.
 };
-// `seen` has the responses of `others`. `waited` is the time since the first request.
+// `seen` holds the responses from the processes in `others`. `waited` is the time since the first
+// request to them.
 LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
                                 const std::vector<PeerStatus>& seen, absl::Duration waited);
 

@@ -49,7 +49,8 @@ BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerRead(
                                        "empty this data directory and start again",
                                        names)};
   }
-  // The marker is empty, names this cluster as forming, or names the cluster that it replaces.
+  // At this point the marker is empty, or names our cluster as still forming, or names the cluster
+  // that ours replaces. In all three cases, the leader records our cluster as formed.
   reason_ = "the leader to commit an entry and to write the marker";
   if (!leads_) return {};
   asking_ = true;

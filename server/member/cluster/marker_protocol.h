@@ -25,11 +25,13 @@ namespace kv::cluster {
 class BootstrapMarkerProtocol {
  public:
   struct Output {
-    bool read = false;                       // Answered by OnMarkerRead.
-    std::optional<BootstrapMarker> write{};  // Answered by OnMarkerWritten.
-    bool formed = false;                     // Identity::formed must be stored now, before serving.
-    std::string warning{};                   // A line to log, unless it is empty.
-    absl::Status halt{};                     // If this is an error, the member must stop.
+    // Requests to read or write the marker. Pass the result to OnMarkerRead or OnMarkerWritten.
+    bool read = false;
+    std::optional<BootstrapMarker> write{};
+    // Set once, when the marker confirms the cluster. Store Identity::formed before serving.
+    bool formed = false;
+    std::string warning{};  // A line to log, unless it is empty.
+    absl::Status halt{};    // If this is an error, the member must stop.
     // If this is not 0, that cluster has replaced the member's cluster, and the member must stop.
     uint64_t superseded_by = 0;
   };

@@ -59,9 +59,9 @@ VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& membe
   if (limits.empty()) limits.push_back(options.limit());
   std::ranges::sort(limits, {}, &VoterLimit::max_voters);
   size_t learner_limit = learner.limit.max_voters;
-  // A standby that runs 0.3.0 publishes no limit, but being a standby shows that there were enough
-  // voters. Round the voter count up to an odd number, so that it is promoted only if the count has
-  // become even.
+  // Members that run 0.3.0 publish no limit. If such a learner is a standby, the cluster had enough
+  // voters, so use the current voter count, rounded up to an odd number. The standby is then
+  // promoted only if the number of voters has become even.
   if (learner_limit == 0)
     learner_limit = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
   const auto with_standbys = std::ranges::count_if(limits, &VoterLimit::standbys);

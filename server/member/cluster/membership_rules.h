@@ -28,11 +28,13 @@ struct ReconcilerOptions {
   // it. The leader also polls the desired count at this interval.
   absl::Duration membership_timeout = absl::Seconds(10);
   bool standby_learners = false;  // Accept members beyond max_voters, as standbys.
-  size_t max_voters = 7;          // This member's flag. LimitFor says which limit applies.
+  // This member's --max-voters. LimitFor computes the limit that actually applies.
+  size_t max_voters = 7;
 
   VoterLimit limit() const { return {.max_voters = max_voters, .standbys = standby_learners}; }
-  // A surplus member is removed without its consent only after it has been unreachable for this
-  // long, while the desired count stayed the same in at least three reads.
+  // How long a scaled-down member must be unreachable before the leader removes it without being
+  // asked. The desired count must also have stayed the same for this long, over at least three
+  // reads.
   absl::Duration removal_timeout() const { return 3 * membership_timeout; }
 };
 

@@ -16,11 +16,12 @@ using LogSummary = kvd::internal::LogSummary;
 using Ancestors = kvd::internal::Ancestors;  // The clusters that this one replaced (fork.h).
 using Ancestor = Ancestors::Cluster;
 
-// Returns a status with default values, from which every other status is built.
+// Returns the status of a BLANK process. Callers build every other status by adding to it.
 NodeStatus BlankStatus();
 LogSummary MakeLogSummary(Term term, Position last, Index commit, const raft::Members& members);
 Ancestor MakeAncestor(uint64_t cluster_id, Position kept, const raft::Members& members);
-// Encoded lists can be concatenated to append them. Malformed input decodes as an empty list.
+// Malformed input decodes as an empty list. The concatenation of two encoded lists decodes as one
+// combined list.
 Ancestors DecodeAncestors(std::string_view bytes);
 
 // Decodes the `members` of a LogSummary, an Ancestor or a JoinAnswer. Empty if they are not known.
@@ -35,7 +36,8 @@ inline std::vector<std::string> ToVector(
 }
 
 inline State StateOf(const NodeStatus& status) { return static_cast<State>(status.state() - 1); }
-// The last entry and the newest configuration in a process's log. Both require has_holds().
+// Return the last position and the newest configuration in a process's log. Both require the status
+// to include a log summary (the field `holds`).
 inline Position LastOf(const NodeStatus& disk) { return ToPosition(disk.holds().last()); }
 inline raft::Members MembersOf(const NodeStatus& disk) { return MembersIn(disk.holds()); }
 
@@ -60,8 +62,8 @@ struct PeerStatus {
 inline bool IsGivenUp(const NodeStatus& disk) {
   return disk.holds().stale() && disk.superseded_by() != 0;
 }
-// Returns the responses that describe a log (`holds`), from running or halted processes. Processes
-// that have abandoned their data (IsGivenUp) are left out, unless there are no others.
+// Returns the responses that include a log summary, whether the process is running or halted.
+// Processes that have abandoned their data (IsGivenUp) are returned only if all of them have.
 std::vector<const NodeStatus*> ResponsesWithLog(const std::vector<PeerStatus>& seen);
 
 }  // namespace kv::cluster

@@ -23,10 +23,11 @@ namespace kv::cluster {
 struct DesiredCount {
   enum class Kind {
     kUnknown,  // The read has failed, and `reason` says why. Callers must change nothing.
-    kDenied,   // The platform refuses access (401, 403). This means a misconfiguration or,
-               // if an earlier read succeeded, perhaps an uninstall. `reason` has details.
-    kCount,    // Ordinals start at `first`. A count of 0 suspends the cluster but removes nobody.
-    kEnding,   // The platform is deleting all members, or has done so.
+    kDenied,   // Access was denied (401, 403), because of a misconfiguration or an uninstall.
+    // `count` members are desired, with ordinals starting at `first`. A count of 0 suspends the
+    // cluster but removes no members.
+    kCount,
+    kEnding,  // The platform is deleting all members, or has done so.
   };
   Kind kind = Kind::kUnknown;
   uint64_t count = 0;
@@ -70,11 +71,11 @@ struct BootstrapMarker {
   Phase phase = Phase::kNone;
   uint64_t cluster_id = 0;  // 0 if the phase is kNone.
   std::string version;      // The resource version. A write fails if it has changed.
-  // Earlier clusters that formed here and were then replaced, oldest first. A member that still has
-  // their data must stop.
+  // The clusters that this marker named earlier and that were since replaced, oldest first. A
+  // member that still belongs to one of them must stop.
   std::vector<uint64_t> superseded{};
-  // The platform has confirmed that it deletes each pod's data together with the pod, so no volume
-  // of a lost cluster can turn up again. Not stored; only ReadForBootstrap sets it.
+  // True if the platform deletes each pod's data together with the pod, so that no volume of a lost
+  // cluster can reappear. This field is not stored in the marker; only ReadForBootstrap sets it.
   bool ephemeral = false;
   friend bool operator==(const BootstrapMarker&, const BootstrapMarker&) = default;
 

@@ -13,7 +13,7 @@ namespace {
 // A learner can be promoted if it lags by at most min(kLagMax, commit index / 100) entries.
 constexpr Index kLagMax = 1000;
 constexpr absl::Duration kCaughtUpDelay = absl::Seconds(3);
-// Promotions wait this long for another learner, because an odd number of voters is better.
+// A promotion that would make the number of voters even waits this long for another learner.
 constexpr absl::Duration kPromotionBatchDelay = absl::Seconds(5);
 // Removals wait this long, so that members that are scaled down together leave in one change.
 constexpr absl::Duration kRemovalBatchDelay = absl::Seconds(2);
@@ -30,8 +30,8 @@ std::string Names(const raft::Members& members, const std::vector<MemberId>& ids
   return fmt::format("{}", fmt::join(names, ", "));
 }
 
-// A sort key for choosing voters: the leader first, weak members last, and otherwise by ordinal, so
-// that kvd-2 comes before kvd-10.
+// A sort key for choosing voters. The leader comes first, and members that are slow or low on space
+// come last. The rest are ordered by pod ordinal, so that kvd-2 comes before kvd-10.
 auto VoteRank(const ReconcilerOptions& options, const Reconciler::Facts& facts, MemberId id) {
   const std::string name = RecordOf(facts.members, id)->name;
   return std::tuple(id != facts.self, facts.weak.contains(id),
@@ -120,7 +120,8 @@ void Reconciler::TrackFollower(const Facts& facts, const raft::FollowerStatus& f
           .first->second;
   const bool active = follower.active && follower.state == raft::Progress::State::kReplicate;
   if (active) tracked.last_active = facts.now;
-  // Compare with the previous commit index, because under load a follower's status always lags.
+  // Compare with the commit index of the previous tick, because under load even a healthy follower
+  // always lags behind the current one.
   if (!active || !KeepsUp(follower, last_commit_.value_or(facts.commit))) {
     tracked.keeps_up_since.reset();
   } else if (!tracked.keeps_up_since) {
@@ -146,7 +147,8 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
     return std::nullopt;
   const std::optional<absl::Duration> keeps_up_since = tracked_.at(id).keeps_up_since;
   if (!keeps_up_since || facts.unfit.contains(id)) return std::nullopt;
-  // Promote a member added as a voter without delay or limit: clients already see it as a voter.
+  // If an operator added this member as a voter, clients already see it as one. Promote it without
+  // waiting for kCaughtUpDelay, and regardless of the voter limit.
   if (record->joins_as_voter) {
     record->joins_as_voter = false;
     return Candidate{.id = id, .ready_since = *keeps_up_since, .record = Encode(*record)};
@@ -158,6 +160,8 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
   Candidate candidate{.id = id,
                       .ready_since = *keeps_up_since + kCaughtUpDelay,
                       .limit = LimitFor(options_, facts.members, *record)};
+  // If a voter has the same name, this learner is its replacement. It may take over only if there
+  // is just one such voter, and that voter has been unreachable for long enough.
   for (const MemberId same_name_id : ManagedMembersNamed(facts.members, record->name)) {
     if (!facts.members.IsVoter(same_name_id)) continue;
     const MemberActivity& same_name_activity = ActivityOf(activities_, same_name_id);
@@ -184,8 +188,9 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
   }
   std::ranges::sort(ready, {},
                     [&](const Candidate& each) { return VoteRank(options_, facts, each.id); });
-  // Standbys replace voters that are scaled down, since a scale-down may include every voter. The
-  // leader transfers leadership first, unless it is the only voter.
+  // Once the voter limit is reached, a learner can still take the place of a voter that is scaled
+  // down. That is needed because a scale-down may remove every voter. The leader is replaced this
+  // way only if it is the only voter; otherwise it transfers leadership first.
   std::vector<MemberId> leaving = removable;
   std::erase_if(leaving, [&](MemberId id) {
     return !facts.members.IsVoter(id) || (id == facts.self && !facts.members.IsSoleVoter(id));
@@ -223,6 +228,8 @@ bool Reconciler::ExpectsMoreLearners(const Facts& facts,
   }
   if (!waiting_since || voters % 2 == 1) return false;
   if (facts.now - *waiting_since >= kPromotionBatchDelay) return false;
+  // Look for a managed learner that is still catching up and would then become an additional voter:
+  // it is staying in the cluster, replaces no other member, and fits within the voter limit.
   return std::ranges::any_of(facts.members.learners, [&](MemberId id) {
     const std::optional<MemberRecord> record = RecordOf(facts.members, id);
     const MemberActivity& activity = ActivityOf(activities_, id);
@@ -306,6 +313,7 @@ void Reconciler::DemoteSurplus(const Facts& facts, Output& output) const {
     if (members.IsVoter(id)) surplus.push_back(id);
   }
   if (surplus.size() <= limit) return;
+  // So far `surplus` holds all managed voters. The `limit` best-ranked ones keep their vote.
   std::ranges::sort(surplus, {}, [&](MemberId id) { return VoteRank(options_, facts, id); });
   surplus.erase(surplus.begin(), surplus.begin() + static_cast<ptrdiff_t>(limit));
   for (const MemberId id : members.voters) {
@@ -337,9 +345,9 @@ bool Reconciler::IsCountStable() const {
          count_reading_->last - count_reading_->first >= options_.removal_timeout();
 }
 
-// Whether a member can be removed. The desired count must exclude it. In addition, either the
-// member asked to leave before that count was read, or it has been unreachable for a long time
-// while the count was stable.
+// Whether a member can be removed after a scale-down. The desired count must exclude it. In
+// addition, either the member has asked to leave and the count was read again after that request,
+// or it has been unreachable for removal_timeout() while the count was stable.
 bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
   const std::optional<MemberRecord> record = RecordOf(facts.members, id);
   const auto request = leave_requests_.find(id);
@@ -374,8 +382,8 @@ std::vector<MemberId> Reconciler::FindRemovable(const Facts& facts) {
     if (!MayRemove(facts, id)) continue;
     removable.insert(id);
     if (!leave_requests_.contains(id)) continue;
-    // Also remove the lost voter that this member was to replace. If it stayed, the remaining
-    // voters could tolerate fewer failures.
+    // If the leaving member joined to replace a lost voter with the same name, remove that voter
+    // too. Otherwise the cluster would keep a dead voter and tolerate fewer failures.
     for (const MemberId same_name_id :
          ManagedMembersNamed(facts.members, RecordOf(facts.members, id)->name)) {
       removable.insert(same_name_id);

@@ -46,7 +46,7 @@ class Reconciler {
     std::optional<raft::MemberChange> change;
     std::string description;            // Log line for the change.
     std::vector<std::string> messages;  // Log lines about problems and delays.
-    // Set if the leader itself must leave: the voters that can take over
+    // If the leader itself must be removed, these are the voters that can take over leadership
     // (Replica::AnnounceRemoval).
     std::set<MemberId> successors;
   };
@@ -55,7 +55,8 @@ class Reconciler {
 
   // Reports a read of the desired count, successful or not.
   void CountRead(absl::Duration now, const DesiredCount& desired);
-  // A member that was scaled down asks to be removed. It must repeat the request every few seconds.
+  // Records that a scaled-down member has asked to be removed. The request expires unless the
+  // member repeats it every few seconds.
   void RequestLeave(absl::Duration now, MemberId id);
   Output Tick(const Facts& facts);
 
@@ -87,9 +88,10 @@ class Reconciler {
     MemberId id = 0;
     MemberId replaces = 0;  // The lost or leaving voter that the learner replaces, or 0.
     absl::Duration ready_since;
-    // The record after the promotion. Set only if an operator has added the member as a voter.
+    // The encoded member record to store with the promotion. It is set only if an operator added
+    // the member as a voter, in which case `limit` does not apply.
     std::optional<std::string> record{};
-    VoterLimit limit{};  // The limit that applies to this learner, unless `record` is set.
+    VoterLimit limit{};  // The voter limit for this learner (LimitFor).
   };
 
   void Track(const Facts& facts);

@@ -24,12 +24,19 @@ struct BackupEnd {
   // False if objects are missing, in which case a restore must name the revision.
   bool complete = false;
   Ancestors ancestors{};
-  bool foreign = false;  // This backup timeline diverges from the log of the member that read it.
-  bool absent = false;   // The store is reachable but has no backup. `error` is also set.
+  // True if the backup's history diverges from the log of the member that read it, as after a fork.
+  bool foreign = false;
+  bool absent = false;  // The store is reachable but has no backup. `error` is also set.
+
   // The next three fields come from the backup's `head` object, so they may be set despite `error`.
-  uint64_t continued_by = 0;      // See backup::FindSuccessor.
-  SourceCluster restored_from{};  // The revision is 0 if the cluster has recorded no restore.
-  // That cluster might have been started with the same --restore-from value as this process.
+
+  // The ID of the backup that continues this one (backup::FindSuccessor), or 0.
+  uint64_t continued_by = 0;
+  // The cluster and revision that this cluster was restored from. The revision is 0 if it has
+  // recorded no restore.
+  SourceCluster restored_from{};
+  // True if the backed-up cluster might have been started with the same --restore-from value as
+  // this process.
   bool used_restore_setting = false;
   friend bool operator==(const BackupEnd&, const BackupEnd&) = default;
 };
@@ -40,7 +47,7 @@ struct RecoveryFacts {
 };
 
 kvd::v1::State ToApi(State state);
-recovery::Disk ToApi(const NodeStatus& status);  // Includes the field `recovery`.
+recovery::Disk ToApi(const NodeStatus& status);  // Also fills in the recovery details.
 recovery::Backup ToApi(const BackupEnd& end);
 recovery::Facts ToApi(const RecoveryFacts& facts);  // Leaves `self` and `deployment` unset.
 

@@ -14,8 +14,9 @@ constexpr absl::Duration kLockRequestLifetime = absl::Seconds(10);
 
 }  // namespace
 
-// If every voter asks to stop without knowing why, the whole cluster is shutting down. All may then
-// stop at once, because there is no availability left to protect.
+// Whether every voter has requested the lock with StopReason::kUnknown, which means that it could
+// not read the desired member count. This indicates that the whole cluster is shutting down. All
+// voters may then stop at once, because there is no availability left to protect.
 bool RestartLockManager::AllStopForUnknownReason(const Facts& facts) const {
   return std::ranges::all_of(facts.members.voters, [&](MemberId id) {
     if (facts.held && facts.held->member_id() == id) return facts.held->unknown_reason();
@@ -25,6 +26,7 @@ bool RestartLockManager::AllStopForUnknownReason(const Facts& facts) const {
   });
 }
 
+// Drops outdated requests, and notes when this leader first saw the current lock.
 void RestartLockManager::Update(const Facts& facts) {
   std::erase_if(requests_, [&facts](const auto& entry) {
     return facts.now - entry.second.at > kLockRequestLifetime ||

@@ -22,7 +22,7 @@ namespace kv::cluster {
 
 class ShutdownDriver {
  public:
-  // Gets the leader's response, as ShutdownPolicy::OnLeaderResponse describes it.
+  // Receives the leader's response. ShutdownPolicy::OnLeaderResponse explains the status codes.
   using Answered = absl::AnyInvocable<void(absl::Status) &&>;
   // Dependencies, which must outlive the driver. The driver calls them on its loop, and they may
   // respond on any thread.
@@ -40,7 +40,7 @@ class ShutdownDriver {
   ~ShutdownDriver();
 
   void Start();  // Begins the shutdown. Call it once.
-  // Stops without further waits. Thread-safe.
+  // Skips the remaining waits and shuts down now. Thread-safe.
   void SkipWaits();
   // Describes what the member waits for, if anything. Thread-safe.
   std::string waits_for() const;

@@ -52,7 +52,7 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
   return output;
 }
 
-// Waits for the desired number of members, for a limited time.
+// Waits for the first read of the desired member count, and assumes a restart if it times out.
 void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
   if (step_ == Step::kBegin) {
     step_ = Step::kReadCount;
@@ -76,8 +76,9 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
     return output;
   }
   if (count.kind != DesiredCount::Kind::kCount) {
-    // The read failed, so keep the current plan and retry. But if access is denied before any count
-    // is known, assume a restart now, because retries would fail too.
+    // The read failed, so keep the current plan; Tick will read again. But if access is denied
+    // while we still wait for the first count, assume a restart now, because retries would fail
+    // too.
     if (step_ == Step::kReadCount && count.kind == DesiredCount::Kind::kDenied) {
       output.lines.push_back(
           fmt::format("no permission to read the desired number of members, as during an "
@@ -113,6 +114,7 @@ void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) 
     waits_for_ = "its removal from the cluster";
     return;
   }
+  // The member is already past the restart lock, so don't request it again.
   if (step_ == Step::kDelay) return;
   if (options_.guard_max_wait == absl::ZeroDuration()) {
     BeginDelay(now, "it remains a member", output);

@@ -24,12 +24,13 @@
 namespace kv::cluster {
 
 struct ShutdownOptions {
-  // This member's pod ordinal. Unset if there is no desired count; the member then never leaves.
+  // This member's pod ordinal. It is unset if the platform provides no desired count, in which case
+  // the member never asks to be removed.
   std::optional<uint64_t> ordinal{};
   // How long to serve clients while reporting "not ready", so that they move to other members.
   absl::Duration delay{};
   absl::Duration guard_max_wait{};  // Timeout for the restart lock. Zero skips the lock.
-  absl::Duration grace_period{};    // The time until the platform kills the process, or zero.
+  absl::Duration grace_period{};    // Time from SIGTERM to SIGKILL, or zero if unknown.
   absl::Duration leaderless_max{};  // Skip all waits after this long without a leader.
   // Whether the member has to wait for anything before it stops.
   bool waits() const {
@@ -48,7 +49,8 @@ class ShutdownPolicy {
   // The actions for the owner, in this order.
   struct Output {
     std::vector<std::string> lines{};  // Write these lines to the log.
-    // Requests to send. Each result goes to DesiredRead or OnLeaderResponse.
+    // Whether to read the desired count, and which request to send to the leader (kLeave asks for
+    // removal instead of the lock). Pass the results to DesiredRead and OnLeaderResponse.
     bool read_desired = false;
     std::optional<StopReason> request_restart_lock{};
     bool stop_being_ready = false;  // Report "not ready" from now on.
@@ -87,8 +89,7 @@ class ShutdownPolicy {
   absl::Duration step_began_;
   std::optional<absl::Duration> last_request_at_;     // Time of the last request in this step.
   std::optional<absl::Duration> last_count_read_at_;  // Time of the last read of the desired count.
-  bool removal_refused_ =
-      false;  // The leader answered that the member must still wait for its removal.
+  bool removal_refused_ = false;  // The leader rejected the last request to remove this member.
   std::optional<absl::Duration> last_logged_at_;
   std::string waits_for_;
 };

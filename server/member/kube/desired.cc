@@ -13,7 +13,7 @@ namespace {
 
 using cluster::DesiredCount;
 
-// A larger number must be a mistake, because a cluster cannot have that many members.
+// A replica count above this must be a mistake, because no cluster can have that many members.
 constexpr uint64_t kReplicasMax = 1000;
 
 DesiredCount Unknown(std::string reason) {
@@ -28,6 +28,8 @@ std::string FinishUpdateCommand(const nlohmann::json& set) {
     return set.value(nlohmann::json::json_pointer(pointer), absent);
   };
   try {
+    // There is no command to suggest if a pod is ready, if all pods are already updated, or if a
+    // partition deliberately holds some pods back.
     if (at("/status/readyReplicas", 0) > 0 ||
         at("/status/updatedReplicas", 0) >= at("/status/replicas", 0) ||
         at("/spec/updateStrategy/rollingUpdate/partition", 0) > 0) {

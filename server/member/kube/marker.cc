@@ -17,6 +17,7 @@ namespace {
 
 using cluster::BootstrapMarker;
 
+// Returns the string at the JSON pointer `pointer`, or an empty string if there is none.
 std::string Text(const nlohmann::json& object, const char* pointer) {
   const nlohmann::json::json_pointer at(pointer);
   return object.contains(at) && object[at].is_string() ? object[at].get<std::string>() : "";
@@ -133,7 +134,8 @@ void ConfigMapMarker::ReadForBootstrap(
         status.ok() ? Parse(options_.name, answer->body) : status;
     if (!marker.ok() || marker->phase != BootstrapMarker::Phase::kFormed)
       return std::move(done)(marker);
-    // The cluster's volumes may still exist, even if today's StatefulSet no longer mounts them.
+    // If the cluster was formed on persistent volumes, they may still exist even if the StatefulSet
+    // no longer mounts them, so leave `ephemeral` false.
     const nlohmann::json object =
         nlohmann::json::parse(answer->body, nullptr, /*allow_exceptions=*/false);
     if (ReadId(Text(object, "/data/persistentCluster")) == marker->cluster_id) {
@@ -157,14 +159,15 @@ void ConfigMapMarker::Write(BootstrapMarker marker,
 
 void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage,
                             absl::AnyInvocable<void(absl::Status) &&> done) {
-  // Null deletes a key (RFC 7396).
+  // In a JSON merge patch (RFC 7396), null deletes a key.
   nlohmann::json data = {{"clusterId", nullptr}, {"phase", nullptr}, {"superseded", nullptr}};
   if (marker.phase != BootstrapMarker::Phase::kNone) {
     data["clusterId"] = fmt::format("{:x}", marker.cluster_id);
     data["phase"] = marker.phase == BootstrapMarker::Phase::kFormed ? "formed" : "forming";
   }
-  // persistentCluster holds the cluster ID rather than a boolean, because 0.3.0 leaves the key
-  // unchanged when it writes another cluster into the marker.
+  // persistentCluster records that the cluster was formed on persistent volumes. It holds the
+  // cluster ID rather than a boolean, because kvd 0.3.0 does not clear it when it writes another
+  // cluster into the marker.
   if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
   if (!marker.superseded.empty()) {
     data["superseded"] = fmt::format("{:x}", fmt::join(marker.superseded, ","));

@@ -24,8 +24,9 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
   // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, Options options);
   void Read(absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
-  // Leaves `ephemeral` false if the cluster was formed on persistent volumes, whatever the
-  // StatefulSet says now, or if the StatefulSet cannot be read.
+  // Like Read, but also sets the marker's `ephemeral` flag if the StatefulSet keeps its data in an
+  // emptyDir. The flag stays false if the cluster was originally formed on persistent volumes, or
+  // if the StatefulSet cannot be read.
   void ReadForBootstrap(
       absl::AnyInvocable<void(absl::StatusOr<cluster::BootstrapMarker>) &&> done) override;
   void Write(cluster::BootstrapMarker marker,
@@ -34,10 +35,12 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
  private:
   enum class Storage : uint8_t { kUnknown, kEphemeral, kPersistent };
 
-  void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);  // Reads the StatefulSet.
+  // Reads the StatefulSet to find out which kind of volume holds the data.
+  void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);
   void Patch(const cluster::BootstrapMarker& marker, Storage storage,
              absl::AnyInvocable<void(absl::Status) &&> done);
-  absl::Status Check(const absl::StatusOr<ApiResponse>& answer) const;  // OK for HTTP 200.
+  // Converts a response about the ConfigMap to a status, which is OK only for HTTP 200.
+  absl::Status Check(const absl::StatusOr<ApiResponse>& answer) const;
 
   ApiClient* const client_;
   const Options options_;

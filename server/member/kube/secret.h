@@ -27,7 +27,8 @@ class Secret {
   // Sets the entries of `content`, and returns the new content. Fails with ABORTED if the stored
   // version is no longer `content.version`.
   void Write(const Content& content, Done done);
-  // Sets an entry of the ConfigMap with the same name, unless it has this value already.
+  // Stores a public value, such as a CA certificate, in the ConfigMap that has the same name as the
+  // Secret. Skips the write if the value is already there.
   void Publish(const std::string& key, const std::string& value,
                absl::AnyInvocable<void(absl::Status) &&> done);
   const std::string& name() const { return name_; }

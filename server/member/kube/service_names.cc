@@ -24,6 +24,7 @@ struct Answer {
   std::set<std::string> names;
 };
 
+// Parses an SRV response. The first label of each target host is the name of a pod.
 Answer ReadRecords(int status, const unsigned char* bytes, int size) {
   Answer answer{.status = status, .names = {}};
   ares_srv_reply* records = nullptr;
@@ -36,7 +37,7 @@ Answer ReadRecords(int status, const unsigned char* bytes, int size) {
   return answer;
 }
 
-// Waits for network events, for `step` at most, and lets the resolver process them.
+// Waits up to `step` for network events, and lets the resolver process them.
 void ProcessEvents(ares_channel channel, absl::Duration step) {
   std::array<ares_socket_t, ARES_GETSOCK_MAXNUM> sockets{};
   const int bits = ares_getsock(channel, sockets.data(), static_cast<int>(sockets.size()));
@@ -67,7 +68,9 @@ absl::StatusOr<std::vector<std::string>> ServiceNames::ReadNow() const {
   const auto failed = [this](std::string_view why) {
     return Unavailable("cannot resolve the SRV records of {}: {}", options_.record, why);
   };
-  std::optional<Answer> answer;  // Set once, at the latest when `channel` is destroyed.
+  // Declared before the channel, because destroying the channel runs a pending callback, which sets
+  // `answer`.
+  std::optional<Answer> answer;
   ares_options settings{};
   settings.timeout = kDnsQueryTimeoutMs;
   ares_channel channel = nullptr;

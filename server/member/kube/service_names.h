@@ -1,6 +1,6 @@
 // Finds the pods of a headless Service through DNS (cluster::PodNameSource). Kubernetes keeps an
-// SRV record for each ready pod that the Service selects, and for others if
-// publishNotReadyAddresses is set. Source: the DNS specification of kubernetes/dns, 2.4.2.
+// SRV record for each ready pod that the Service selects, and also for unready pods if
+// publishNotReadyAddresses is set. See section 2.4.2 of the Kubernetes DNS specification.
 #pragma once
 
 #include <string>
@@ -17,7 +17,7 @@ namespace kv::kube {
 struct ServiceNamesOptions {
   std::string record;  // _port._tcp.service.namespace.svc; the resolver's search list completes it.
   std::string servers{};  // DNS servers as host:port,…. The default is /etc/resolv.conf.
-  // The timeout of a whole Read. Each domain of the search list may take a slow query.
+  // The timeout of a whole Read, which may need one slow query per domain in the search list.
   absl::Duration timeout = absl::Seconds(10);
 };
 

@@ -21,7 +21,7 @@ struct PeerHealth {
   bool healthy_leader = false;
   bool quorum = false;         // The other members with intact logs form a quorum.
   bool all_responded = false;  // All members responded, so no intact copy is overlooked.
-  uint64_t other_cluster = 0;  // Another cluster that responds at a member's address, or 0.
+  uint64_t other_cluster = 0;  // The ID of a foreign cluster at a member's address, or 0.
   MemberId healthy_learner = 0;
 };
 
@@ -36,6 +36,7 @@ PeerHealth SummarizePeers(const Facts& facts) {
     }
     const bool is_new = responded.insert(other->member_id()).second;
     if (!is_new) continue;
+    // A peer is healthy if its state is intact and it has received data from the cluster.
     const bool healthy =
         !other->holds().state_corrupt() && cluster::LastOf(*other) != cluster::kBootstrapPosition;
     peers.healthy_copy |= healthy;
@@ -100,6 +101,8 @@ Decision Rejoin() {
   return Automatic("The member joins the cluster again by itself, with a new id.");
 }
 
+// Decides for a running member whose log is corrupt. It gives up its ID only if the others can do
+// without it.
 Decision DecideForRunningLog(const PeerHealth& peers) {
   if (peers.quorum && peers.healthy_voter) {
     return Automatic("The member gives up its id as soon as a sound member leads.",
@@ -116,6 +119,8 @@ Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
   const bool log_corrupt = !facts.repair_record.log_corruption.empty();
   const bool is_last_copy = peers.all_responded && !peers.healthy_copy;
   const bool can_copy_state = facts.repair_record.state_corruption.empty();
+  // Handle the corrupt log of a running member first, unless its state is corrupt too and no peer
+  // has a healthy copy.
   if (log_corrupt && facts.votes && (can_copy_state || !is_last_copy))
     return DecideForRunningLog(peers);
   if (log_corrupt && peers.other_cluster != 0 && !peers.healthy_leader) {
@@ -152,6 +157,7 @@ Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
         "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
         "are down, if any. If that does not help, run `kvctl recover plan`.");
   }
+  // The message rounds the missing space up to a multiple of 100 MiB.
   if (!log_corrupt && facts.missing_bytes > 0) {
     return Manual(
         fmt::format("The disk is too full for a repair. Enlarge it, or free {} MiB on it.",
@@ -190,8 +196,8 @@ Decision DecideRepair(const Facts& facts) {
   if (!facts.confirmed) return Automatic(kRetries);
   Decision decision = DecideForCorruption(facts, SummarizePeers(facts));
   if (!facts.repair_record.unreadable()) return decision;
-  // With a static member list, only an operator can replace an ID, so keep the ID if the error is
-  // transient.
+  // With a static member list, a member that gives up its ID needs an operator to add it again, so
+  // keep the ID if the error is transient.
   if (decision.action == Action::kRetireId && !facts.discovers &&
       facts.repair_record.log_corruption.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);

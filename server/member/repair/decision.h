@@ -16,7 +16,7 @@ namespace kv::repair {
 
 struct Facts {
   cluster::NodeStatus self;
-  std::vector<cluster::PeerStatus> others;  // Responses received since reporting the corruption.
+  std::vector<cluster::PeerStatus> others;  // Polled after this member reported its corruption.
   RepairRecord repair_record;
   bool votes = false;          // The member's replica is running.
   bool readable = false;       // The member can serve serializable reads.
@@ -26,7 +26,7 @@ struct Facts {
   std::string backup_url;  // Empty if there is no continuous backup.
   std::string backup_key_file;
   bool confirmed = true;  // The error has persisted for TimeToConfirm.
-  std::string outage;     // See Recheck::outage.
+  std::string outage;     // Why the whole disk is failing, or empty (Recheck::outage).
 };
 
 struct Decision {

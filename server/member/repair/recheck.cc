@@ -23,7 +23,8 @@ absl::Status WriteAndReadBack(rocksdb::Env* env, const std::string& directory) {
   ASSIGN_OR_RETURN(OutputFile file, OutputFile::Create(env, directory + "/" + kProbeFile));
   RETURN_IF_ERROR(file.Append(content));
   RETURN_IF_ERROR(file.Finish());
-  DropFromPageCache(env, directory);  // Not every file system has direct I/O.
+  // Evict the file so that the read reaches the disk even if direct I/O is unsupported.
+  DropFromPageCache(env, directory);
   const ExpectedFile written{.name = kProbeFile, .bytes = kProbeBytes, .crc32c = Crc32c(content)};
   return CheckedFile(env, directory, written, ReadFrom::kDisk).ReadAll().status();
 }
@@ -37,8 +38,9 @@ bool IsStateDirectory(std::string_view name) {
          ParseNumber<uint64_t>(name.substr(kPrefix.size())).has_value();
 }
 
-// Tries each directory that holds a member's data, because they may be on different devices. It
-// writes nothing if member/ is gone, as after the volume was detached.
+// Writes and reads back a test file in each directory that holds the member's data, because they
+// may be on different devices. Fails without writing if member/ is gone, for example because the
+// volume was detached.
 absl::Status ProbeDisk(rocksdb::Env* env, const std::string& data_dir) {
   const std::string member = data_dir + "/member";
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, member));
@@ -81,14 +83,18 @@ absl::Duration Recheck::Record(const DiskErrorReport& finding) {
   read_begun_.reset();
   read_took_ = now - begun;
   const DiskErrorReport& previous = measured_.finding;
+  // Start a new measurement unless this is the same kind of error as last time.
   if (finding.empty() || previous.empty() || finding.transient() != previous.transient())
     measured_ = {.finding = finding, .found_at = now};
   if (finding.empty()) return absl::ZeroDuration();
   if (!finding.transient()) {
     measured_.failing_since = measured_.found_at;
   } else if (was_scheduled && !measured_.confirmed) {
-    Probe();  // The first read doesn't probe, because the directory may not be locked yet.
+    // Only scheduled reads probe, because during the first read the directory may not be locked
+    // yet.
+    Probe();
   }
+  // Measure up to the start of this read. The result is zero if `failing_since` is unset or later.
   const absl::Duration failing_for =
       begun - std::min(begun, measured_.failing_since.value_or(begun));
   measured_.confirmed = failing_for >= TimeToConfirm(finding);
@@ -102,8 +108,9 @@ void Recheck::Restart(const DiskErrorReport& finding) {
   Record(finding);
 }
 
-// This runs after each failed read, so a read only counts if the disk worked both before and after
-// it. An outage that ends between the read and the probe therefore confirms nothing.
+// Tests whether the rest of the disk works. This runs after each failed read, and the read counts
+// against the file only if the probes before and after it both succeed. That way, an outage that
+// ends between a read and its probe is not mistaken for corruption.
 void Recheck::Probe() {
   const absl::Status status = ProbeDisk(env_, data_dir_);
   const absl::Duration now = runtime_.Uptime();

@@ -32,8 +32,9 @@ class Recheck {
   Recheck(Runtime& runtime, Loop& loop, rocksdb::Env* env, std::string data_dir)
       : runtime_(runtime), loop_(loop), env_(env), data_dir_(std::move(data_dir)) {}
 
-  // Calls `read` after a pause, which is longer if the last read was slow. After an error, it first
-  // evicts the log and the small files from the page cache. Replaces any scheduled read.
+  // Calls `read` after a pause, which is longer if the last read was slow. If that read found an
+  // error, first evicts the log and the metadata files from the page cache. Replaces any read that
+  // is already scheduled.
   void Schedule(Loop::Task read);
   void Cancel() { ++round_; }  // Drops the scheduled read.
 
@@ -43,8 +44,8 @@ class Recheck {
   // Cancels the scheduled read, and starts to measure a new finding.
   void Restart(const DiskErrorReport& finding);
 
-  // Returns why new files can't be written or read, once that has lasted for TimeToConfirm.
-  // Otherwise it returns an empty string.
+  // During a disk outage that has lasted for TimeToConfirm, returns the error from writing or
+  // reading new files. Otherwise returns an empty string.
   const std::string& outage() const { return measured_.outage; }
 
  private:

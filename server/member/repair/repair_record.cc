@@ -9,12 +9,13 @@ namespace kv::repair {
 namespace {
 
 constexpr char kRepairRecordKind[] = "kvd repairs";
-// This format appends the types of the findings. 0.3.0 ignores them, so it can still read the file.
+// Format 2 appends each finding's DiskErrorType. kvd 0.3.0 ignores the extra bytes, so it can still
+// read the file.
 constexpr uint32_t kTypedRepairFormat = 2;
 
-// This file duplicates RepairRecord::diverged, in case the repair record is deleted or corrupt.
-// Only its existence matters. An intact repair record overrides it, because 0.3.0 does not remove
-// this file after a repair.
+// Returns the path of a marker file whose existence duplicates RepairRecord::diverged, in case the
+// repair record is deleted or corrupt. An intact repair record takes precedence, because kvd 0.3.0
+// does not remove the marker after a repair.
 std::string DivergedFileBeside(const std::string& path) {
   return ParentDirectory(path) + "/diverged";
 }

@@ -19,6 +19,7 @@ void Scrubber::Start(PassEnded ended) {
   });
 }
 
+// Runs `task` after `delay`, unless Start is called again in the meantime.
 void Scrubber::After(absl::Duration delay, std::function<void()> task) {
   loop_->PostAfter(std::max(delay, absl::ZeroDuration()),
                    [this, start = starts_, task = std::move(task)] {
@@ -30,7 +31,7 @@ void Scrubber::Begin(bool first) {
   begun_ = runtime_.Uptime();
   result_ = absl::OkStatus();
   parts_.clear();
-  uint64_t bytes = 1;
+  uint64_t bytes = 1;  // Starts at 1 to avoid dividing by zero.
   for (const std::shared_ptr<const Database>& database : databases_()) {
     absl::StatusOr<std::unique_ptr<ScrubPass>> part = database->Scrub();
     result_.Update(part.status());
@@ -54,6 +55,7 @@ void Scrubber::Step() {
   const uint64_t before = part.bytes_left();
   result_.Update(part.Step());
   const auto bytes = static_cast<double>(before - std::min(before, part.bytes_left()));
+  // Pause in proportion to the bytes just read, minus the time that reading them took.
   After(now + absl::Seconds(bytes * seconds_per_byte_) - runtime_.Uptime(), [this] { Step(); });
 }
 

@@ -25,7 +25,8 @@ class Scrubber {
   using PassEnded = std::function<void(const absl::Status&)>;
 
   static constexpr absl::Duration kStartDelay = absl::Seconds(1);
-  static constexpr uint64_t kFirstPassBytesPerSecond = uint64_t{4} << 20;  // The minimum rate.
+  // The first pass reads at least this fast.
+  static constexpr uint64_t kFirstPassBytesPerSecond = uint64_t{4} << 20;
 
   Scrubber(Runtime& runtime, absl::Duration interval, Databases databases);
 

@@ -12,16 +12,20 @@
 namespace kv::backup {
 namespace {
 
-// The next three constants are multiples of --backup-interval.
+// These are multiples of --backup-interval: the time between checks of the store, the time between
+// state hashes, and the longest backoff after an error.
 constexpr int kCheckIntervals = 60;
 constexpr int kHashIntervals = 6;
 constexpr int kBackoffIntervalsMax = 6;
-constexpr int kHashPauseFactor = 100;   // Hashing may use 1/100 of a thread's time.
-constexpr int kVerificationTries = 24;  // A failure is retried after verify_interval / 24.
+constexpr int kHashPauseFactor = 100;  // Hashing may use 1/100 of a thread's time.
+// A failed verification is retried after verify_interval / 24.
+constexpr int kVerificationTries = 24;
 constexpr absl::Duration kVerificationTimeout = absl::Hours(4);
 
 // Estimates the download time during a restore, assuming only 50 MB/s.
 absl::Duration DownloadTime(uint64_t bytes) { return absl::Nanoseconds(20) * bytes; }
+// Whether the log has grown so long since the last base (full snapshot) that a new base is
+// worthwhile. The estimate assumes 20 us per entry and 20 ms per segment, plus the download.
 bool ReplayTakesTooLong(const Chain& chain, const BaseManifest& base) {
   absl::Duration replay = absl::Microseconds(20) * (chain.end.index - chain.begin.index);
   for (const Segment& segment : chain.segments) {
@@ -34,7 +38,8 @@ absl::Status AddContext(std::string_view what, const absl::Status& status) {
   return status.ok() ? status : MakeStatus(status.code(), "{}: {}", what, Message(status));
 }
 
-// Returns the name of the corrupt object. If `error` names none, RocksDB has rejected `base`.
+// Returns the name of the corrupt object that `error` reports. If it reports none, RocksDB has
+// rejected the files of `base`, so that base is returned.
 std::string CorruptObjectName(const Repository& repository, const absl::Status& error,
                               const Base& base) {
   const std::string folder = repository.UrlOf("");
@@ -90,13 +95,14 @@ bool BaseManager::IsOurTurn() const {
   return !interrupted_;
 }
 
+// Whether the backup isn't known to be complete, or has a gap that the last Check didn't cover.
 bool BaseManager::NeedsCheck() const {
   const MutexLock lock(mutex_);
   return !findings_.complete || findings_.chain_end->index < head_->gap_through;
 }
 
-// Disk space counts as low once the spare space has dropped to 1/8 of its value at this call. Both
-// checkpoints and verifications use up space.
+// Disk space counts as low once only 1/8 of the space that is spare now remains. Both checkpoints
+// and verifications use up space.
 std::function<bool()> BaseManager::CancelIfDiskIsLow() const {
   return [this, min_spare_bytes = parts_.options.spare_bytes() / 8] {
     return IsOurTurn() && parts_.options.spare_bytes() > min_spare_bytes;
@@ -106,10 +112,12 @@ std::function<bool()> BaseManager::CancelIfDiskIsLow() const {
 void BaseManager::Work() {
   if (IsOurTurn() && parts_.runtime.Uptime() >= next_try_) {
     const absl::Status status = upload_ ? ContinueBase() : TryWork();
+    // A base is uploaded one step at a time, so repost this task until the upload is complete.
     if (status.ok() && upload_) return loop_->Post([this] { Work(); });
     Finish(status);
   }
   upload_.reset();
+  // If BeginBase has run, delete the checkpoint that it created.
   if (upload_may_continue_) {
     upload_may_continue_ = nullptr;
     RemoveDirectory(parts_.env, CheckpointPath(parts_)).IgnoreError();
@@ -137,9 +145,9 @@ void BaseManager::Finish(const absl::Status& status) {
 
 absl::Status BaseManager::TryWork() {
   const Options& options = parts_.options;
-  // Make no base during a CORRUPT alarm, because a corrupt base would eventually replace the good
-  // ones. This applies to every member, because the member named in the alarm may be the only one
-  // with correct data.
+  // Don't create a base (full snapshot) during a CORRUPT alarm, because a corrupt base would
+  // eventually replace the good ones. This applies whichever member the alarm names, because that
+  // member may be the only one with correct data.
   if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
     return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
@@ -149,6 +157,7 @@ absl::Status BaseManager::TryWork() {
     checked_key_ = repository.keys().id();
     next_check_ =
         now + std::min(kCheckIntervals * options.interval, BaseInterval(options.retention) / 2);
+    // Scrub (reread old segments to find silent corruption) only while the backup is healthy.
     const bool scrubs = !NeedsCheck() && backoff_ == absl::ZeroDuration();
     ASSIGN_OR_RETURN(const Inventory inventory, Check(repository, scrubs));
     const std::string reason = WhyNewBase(repository, inventory);
@@ -163,8 +172,8 @@ absl::Status BaseManager::TryWork() {
       if (made.ok() || corrupt_ || NeedsCheck()) return made;
     }
   }
-  // If BeginBase failed, skip the hash. Still verify, because verification does not read the local
-  // state.
+  // If BeginBase failed, skip hashing the local state. Verification can still run, because it reads
+  // only the backup.
   if (made.ok() && now >= next_hash_) made = RecordHash();
   if (options.verify_interval == absl::ZeroDuration() ||
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
@@ -194,6 +203,8 @@ absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool 
     if (findings_.chain_end) head.corrupt = findings_.corrupt;
   }
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
+  // Among the entries that the inventory reads, find the first that conflicts with the local log.
+  // If none does, keep the newest.
   EntryClaim suspect;
   bool diverged = false;
   const auto visit = [&](const EntryClaim& claim) {
@@ -214,7 +225,8 @@ absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool 
   const auto chains = FindChains(inventory.bases, inventory.segments, head.last);
   const Chain chain = chains.empty() ? Chain() : chains.back();
   if (head.promised == 0 && !chains.empty()) head.promised = chains.front().begin.index;
-  // Advance `first` to the newest expired base, because older states may be deleted at any time.
+  // `first` is the oldest state that is reported as restorable. Advance it to the newest base whose
+  // retention has ended, because older states may be deleted at any time.
   Point first = chain.begin;
   for (const Base& base : inventory.bases) {
     if (parts_.Now() - base.created < parts_.options.retention) continue;
@@ -250,6 +262,7 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
       !found.complete || chain.end.index < found.chain_end->index) {
     return fmt::format("log entry {} is not in the backup", chain.end.index + 1);
   }
+  // This member lags behind the newest base, so it could only create an older one.
   if (newest.at.index > applied) return "";
   if (newest.at.index < parts_.backend.LastMismatch())
     return "the newest one may be a copy of a wrong state";
@@ -258,7 +271,8 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
   const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);
   // Renew even an unchanged base, because the store may move old objects to cold storage.
   if (age >= parts_.options.retention) return "the newest one is older than the retention";
-  // Renew an old base, unless the cluster is idle and no older state is left to expire.
+  // Renew an old base, so that older states can expire. That is pointless if the cluster is idle
+  // and every base either holds the current state or would be kept anyway.
   const bool is_old = age >= BaseInterval(parts_.options.retention);
   const bool is_only_state = std::ranges::all_of(bases, [&](const Base& base) {
     // Retention keeps the last verified base, or the oldest one until a verification has run.
@@ -283,6 +297,8 @@ absl::Status BaseManager::BeginBase(const Repository& repository, std::vector<Ba
   ASSIGN_OR_RETURN(const uint32_t hash,
                    view.WithCancel([this] { return IsOurTurn(); }).HashState());
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(view));
+  // The new base reuses files of the `usable` bases, so exclude any that are expired or may be
+  // corrupt.
   std::erase_if(usable, [this](const Base& base) {
     return corrupt_ || absl::AbsDuration(parts_.Now() - base.created) >= parts_.options.retention;
   });
@@ -309,7 +325,8 @@ absl::Status BaseManager::ContinueBase() {
         "a verification has found damage, so older states may be lost; a new base was made, and "
         "\"kvctl backup verify\" checks it");
   }
-  if (verification_status_.ok()) next_verification_ = {};  // The base may begin a new chain.
+  // Allow a verification right away, because the new base may begin an unverified chain.
+  if (verification_status_.ok()) next_verification_ = {};
   newest_ = upload_->base();
   newest_since_ = parts_.runtime.Uptime();
   // Postpone the next check, so that another base cannot delay a verification that is due.
@@ -340,7 +357,8 @@ absl::Status BaseManager::Verify(const Repository& repository) {
         "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
         "verify\" regularly on another machine");
   }
-  // A verification blocks new bases. So cancel it if the backup gets a gap, or if it runs too long.
+  // No base can be created during a verification, so cancel it if the backup develops a gap that
+  // needs a new base, or if it runs too long.
   const auto wanted = [&, may_continue = CancelIfDiskIsLow()] {
     return may_continue() && !NeedsCheck() &&
            parts_.runtime.Uptime() - begun < kVerificationTimeout;
@@ -349,7 +367,7 @@ absl::Status BaseManager::Verify(const Repository& repository) {
   absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
-  // Retry at once, because a gap or a change of uploader may have caused the failure.
+  // Don't report the failure if a gap or a change of uploader may have caused it. Retry instead.
   if (!status.ok() && NeedsCheck()) {
     next_verification_ = begun;
     return absl::OkStatus();

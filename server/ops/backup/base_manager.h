@@ -21,7 +21,8 @@ namespace kv::backup {
 
 class BaseManager {
  public:
-  // Calls `changed` on this object's loop when findings() has new values for BackupHead.
+  // Calls `changed` on this object's loop when findings() has changed in a way that the Uploader
+  // should record in the backup's `head` object.
   BaseManager(const Parts& parts, std::function<void()> changed);
   void Close();  // Waits until the running task has finished.
 
@@ -29,10 +30,13 @@ class BaseManager {
   // object to start the work that is due. Pass nullopt to cancel the work and clear findings().
   void Follow(const std::optional<BackupHead>& head, uint64_t timeline = 0);
 
+  // What the tasks have learned about the backup. A chain is a base plus the log segments that
+  // continue it without a gap.
   struct Findings {
     std::optional<Point> chain_end;  // The end of the newest chain. Not set before the first check.
     bool complete = false;           // Whether the newest chain reaches BackupHead::last.
-    // An uploaded entry that conflicts with the local log. Without a conflict, the newest entry.
+    // An uploaded entry that conflicts with the local log or, if none was found, the newest entry
+    // that was read. The Uploader checks it to detect a forked log.
     EntryClaim suspect;
     // The Uploader copies the next five fields into BackupHead.
     Point first;
@@ -73,6 +77,7 @@ class BaseManager {
   absl::Duration next_verification_;
   absl::Duration next_try_;
   absl::Duration backoff_;
+  // The log index at which the next Check resumes rereading segments to find silent corruption.
   Index scrub_from_ = UINT64_MAX;
   std::vector<std::string> logged_corruption_;
   Base newest_;  // The newest usable base. This member first saw it at newest_since_.
@@ -80,7 +85,7 @@ class BaseManager {
   std::string checked_key_;       // The id of the encryption key at the last Check.
   absl::Status deletion_status_;  // The result of the last DeleteExpired.
   absl::Status verification_status_;
-  bool corrupt_ = false;  // If true, the next base must upload all its files again.
+  bool corrupt_ = false;  // Verification found corruption, so the next base reuses no files.
   std::optional<BaseUpload> upload_;
   std::function<bool()> upload_may_continue_;
   absl::Duration upload_begun_;

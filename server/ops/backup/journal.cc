@@ -10,9 +10,10 @@ namespace kv::backup {
 namespace {
 
 constexpr uint64_t kUnwrittenBytesMax = uint64_t{32} << 20;
+// The journal's files may use 1/4 of the spare disk space.
 constexpr uint64_t kShareOfSpareBytes = 4;
 
-// Removes the entries through `index`.
+// Removes the entries up to and including `index`.
 void SkipThrough(Index index, Journal::Entries& entries) {
   std::string_view rest = entries.bytes;
   while (entries.segment.from.index < index) {
@@ -61,6 +62,7 @@ void Journal::Append(const AppliedState& before, std::span<const AppliedEntry> e
 void Journal::CloseLastChunk() {
   Chunk& chunk = chunks_.back();
   if (!chunk.open) return;
+  // If the disk can't keep up, drop all older chunks to bound the memory use.
   if (unwritten_bytes_ > kUnwrittenBytesMax) Drop(chunk.range.segment.from.index);
   chunk.open = false;
   unwritten_bytes_ += chunk.bytes->size();

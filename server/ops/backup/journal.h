@@ -34,8 +34,8 @@ class Journal {
   // Blocks. Only one thread may call this function and DropThrough.
   std::optional<Entries> ReadAfter(Index index);
   void DropThrough(Index index);
-  // Whether the journal still holds an entry at or below `index`. If so, later entries go into a
-  // new segment, so that they don't keep the old entries alive.
+  // Whether the journal still holds an entry at or below `index`. Also closes the open chunk if it
+  // has such an entry, so that later entries don't prevent that chunk from being dropped.
   bool Keeps(Index index);
 
  private:

@@ -27,7 +27,8 @@ class FileOrStoreSource final : public BackupSource {
   absl::StatusOr<SnapshotInfo> Restore(const NodeContext& context, const std::string& from,
                                        const std::string& data_dir,
                                        RestoreOptions restore) const override {
-    // Start above all revisions under --backup-url, which an earlier restore may have used.
+    // Start the restored cluster above every revision under --backup-url, so that it does not
+    // repeat the revisions of an earlier restore.
     if (options_->store != nullptr) {
       const absl::Status read = BeginAboveClusters(*options_->store, restore);
       if (!read.ok()) context.Warn(Message(read));
@@ -53,7 +54,7 @@ class UploadTask final : public BackgroundTask {
 
   void OnBecameLeader() override { uploader_.Wake(); }
 
-  // Uploads the last changes, because all members may be stopping.
+  // Uploads the latest changes before this member stops, because the whole cluster may be stopping.
   bool Finish(Loop::Task done) override {
     if (!uploader_.uploads()) return false;
     uploader_.Wake(std::move(done));
@@ -73,7 +74,7 @@ class UploadTask final : public BackgroundTask {
 }  // namespace
 
 void AddToNode(Options options, NodeConfig& config) {
-  // The node's config lives as long as the node, and keeps `options` alive for its users.
+  // The objects stored in `config` below keep the options alive for as long as the node exists.
   const auto shared = std::make_shared<const Options>(std::move(options));
   config.restore.source = std::make_shared<FileOrStoreSource>(shared);
   config.restore.backup_url = shared->url;

@@ -21,7 +21,8 @@ struct Options {
   // --backup-url and --backup-key-file, for the commands that a recovery plan prints.
   std::string url;
   std::string key_file;
-  // A hash of --restore-from and the flags that select the state, or 0 unless it is a file or URL.
+  // A hash of --restore-from and the flags that select the cluster, time or revision to restore. It
+  // is 0 if --restore-from does not name a file or URL.
   uint64_t restore_setting = 0;
   bool restores_automatically = false;                 // --bootstrap-on-total-loss=restore
   std::function<absl::StatusOr<Keyring>()> read_keys;  // Called in each upload round.
@@ -33,15 +34,16 @@ struct Options {
   std::function<absl::Status(uint64_t cluster_id, const std::string& directory,
                              const std::function<bool()>& wanted)>
       verify;
-  // Like AddRestore, but restores the continuous backup at --restore-from, or else the backup of
-  // RestoreOptions::cluster_id under --backup-url. Empty if --restore-from names a snapshot file.
+  // Like AddRestore, but restores a continuous backup. It reads the one at --restore-from if that
+  // is a URL, and otherwise that of RestoreOptions::cluster_id under --backup-url. Empty if
+  // --restore-from names a snapshot file.
   std::function<absl::StatusOr<SnapshotInfo>(rocksdb::Env*, RestoreOptions)> restore;
 
   absl::Duration interval = absl::Seconds(10);
   absl::Duration retention = absl::Hours(7 * 24);
   absl::Duration verify_interval = absl::Hours(24);  // Zero turns verification off.
   absl::Duration heartbeat_interval = absl::Minutes(5);
-  size_t segment_bytes = size_t{4} << 20;  // A segment ends with the entry that reaches this size.
+  size_t segment_bytes = size_t{4} << 20;  // A log segment is closed once it reaches this size.
   uint64_t journal_bytes_max = uint64_t{1} << 30;
 
   // The time is rounded up, so that a restore to a time never includes a write that was sent later.

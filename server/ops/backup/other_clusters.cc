@@ -12,6 +12,7 @@
 namespace kv::backup {
 namespace {
 
+// The other clusters' `head` objects are reread after this many backup intervals.
 constexpr int kReadHeadsIntervals = 6;
 
 }  // namespace
@@ -19,8 +20,9 @@ constexpr int kReadHeadsIntervals = 6;
 void OtherClusters::Refresh(const Keyring& keys) {
   const absl::Duration now = parts_.runtime.Uptime();
   const bool is_due = now >= next_read_;
-  // The leader lists the store in every round, so that it quickly records a cluster from a restore
-  // drill. Until then, that cluster would be mistaken for the successor if this one were lost.
+  // The leader lists the store in every round, so that it quickly notices a cluster that was
+  // restored as a drill. If this cluster were lost before recording that one, the drill would be
+  // mistaken for its successor.
   if (!is_due && !parts_.replica.leading()) return;
   const absl::StatusOr<std::vector<uint64_t>> found = ListClusters(*parts_.options.store);
   if (!found.ok() && !absl::IsNotFound(found.status())) return;
@@ -39,14 +41,16 @@ void OtherClusters::Refresh(const Keyring& keys) {
   listed_ = std::move(ids);
 }
 
-// The `head` object need not be authentic, because the other cluster may have another key.
+// Reads the `head` object of cluster `id`, and warns if that cluster has run concurrently with this
+// one. The object is used even if it can't be authenticated, because that cluster may have another
+// key.
 void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
   const Repository repository(parts_.options.store, id, keys);
   const absl::StatusOr<Repository::HeadResult> found = repository.ReadHead();
   if (!found.ok() || !found->head) return;
   const ClusterBackup other{id, *found->head};
-  // A 0.3.0 cluster doesn't record which clusters it has seen, so it counts as concurrent if its
-  // backup is new or has advanced.
+  // kvd 0.3.0 doesn't record which clusters it has seen (`relations`), so a cluster that runs it
+  // counts as concurrent if its backup is new or has advanced.
   const bool has_uploaded =
       is_new || (heads_.contains(id) && heads_.at(id).last != other.head.last);
   heads_[id] = other.head;
@@ -71,8 +75,8 @@ Relations OtherClusters::Update(Relations relations) const {
       restore || parts_.kv_store.Latest().revision() > static_cast<Revision>(kRevisionBump);
   if (was_restored && parts_.options.restore_setting != 0)
     relations.restore_setting = parts_.options.restore_setting;
-  // The list is limited to kSeenMax clusters. Prefer those with the highest revisions, because a
-  // restored cluster starts above all others.
+  // Record at most kSeenMax other clusters. Prefer those with the highest revisions, which are the
+  // newest, because a restored cluster starts above all others.
   std::vector<uint64_t> seen = listed_.value_or(std::vector<uint64_t>());
   std::ranges::sort(seen, std::greater(), [this](uint64_t id) {
     return std::pair(

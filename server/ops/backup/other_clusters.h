@@ -24,7 +24,7 @@ class OtherClusters {
   // Returns `relations`, updated for a `head` object that the leader is about to write.
   Relations Update(Relations relations) const;
 
-  // The clusters that have uploaded during this cluster's lifetime.
+  // The other clusters that have uploaded to this URL during this cluster's lifetime.
   std::vector<uint64_t> Concurrent() const { return {concurrent_.begin(), concurrent_.end()}; }
   // The other backups that would prevent an automatic restore of `own`.
   std::vector<uint64_t> Competing(const ClusterBackup& own) const;
@@ -33,7 +33,7 @@ class OtherClusters {
   void ReadHead(uint64_t id, const Keyring& keys, bool is_new);
 
   const Parts& parts_;
-  std::optional<std::vector<uint64_t>> listed_;  // Unset before the first listing.
+  std::optional<std::vector<uint64_t>> listed_;  // The other clusters' IDs, once listed.
   std::map<uint64_t, BackupHead> heads_;
   std::set<uint64_t> concurrent_;
   absl::Duration next_read_;  // The uptime at which all `head` objects are read again.

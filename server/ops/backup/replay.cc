@@ -14,7 +14,8 @@ namespace {
 constexpr size_t kReplayBufferBytes = size_t{16} << 20;
 constexpr size_t kReplayBatchEntries = 1024;
 
-// Fails if `entry` raises the cluster version above `newest`. Applying it would exit the process.
+// Fails if `entry` raises the cluster version above `newest`, the highest supported version,
+// because applying such an entry would terminate the process.
 absl::Status CheckRaise(const LoggedEntry& entry, uint32_t newest) {
   if (entry.kind != EntryKind::kCommand) return absl::OkStatus();
   const std::optional<CommandView> command = ReadCommand(entry.data);
@@ -59,7 +60,8 @@ absl::StatusOr<std::unique_ptr<Replay>> Replay::Run(Planner& planner,
     std::unique_ptr<Replay> replay(new Replay(planner, options, *std::move(plan)));
     absl::Status made = replay->Make();
     if (made.ok()) return replay;
-    if (options.verify && NeedsOtherKey(made)) return made;  // The key may have been rotated.
+    // Don't treat an unknown key as corruption, because the key may have been rotated.
+    if (options.verify && NeedsOtherKey(made)) return made;
     // Retry only if this attempt found another corrupt object, which the next plan will avoid.
     if (planner.corruption().size() == known_corrupt) return made;
   }
@@ -72,6 +74,7 @@ Replay::~Replay() {
 
 absl::Status Replay::Make() {
   RETURN_IF_ERROR(RemoveDirectory(options_.env, options_.directory));
+  // Avoid passes each status through. If it reports corruption, later plans avoid that object.
   RETURN_IF_ERROR(planner_.Avoid(plan_.base.Name(), OpenBase()));
   for (const Segment& segment : plan_.segments) {
     RETURN_IF_ERROR(planner_.Avoid(segment.Name(), ApplySegment(segment)));
@@ -164,6 +167,8 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
     at = {entry.at.index, entry.term};
     batch.push_back({MakeEntry(at.index, at.term, entry.kind, std::string(entry.data))});
     if (changes_ != nullptr) changes_->points.push_back(entry.at);
+    // End the batch when it is full, at the last entry, or at the entry whose state hash was
+    // recorded.
     const bool has_hash = at.index == plan_.hash.index;
     if (batch.size() < kReplayBatchEntries && at.index < last && !has_hash) continue;
     for (std::span<const Committed> run = batch; !run.empty();) {
@@ -199,7 +204,8 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
                   view.revision(), hash, recorded));
 }
 
-// Reads every value to verify its checksum. HashState covers only the checksums of large values.
+// Reads every value to verify its checksum. HashState isn't enough, because for large values it
+// hashes only the stored checksum.
 absl::Status Replay::ReadValues() {
   constexpr uint64_t kKeysPerReport = 1024;
   const View view = machine_->store().Latest();

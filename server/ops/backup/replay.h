@@ -19,7 +19,7 @@ namespace kv::backup {
 
 struct ReplayOptions {
   rocksdb::Env* env = nullptr;
-  std::string directory = {};  // A scratch directory. Replay empties it first and removes it last.
+  std::string directory = {};  // A scratch directory, which Replay empties and later removes.
   Target target = {};
   // If true, also checks the recorded hashes, reads all values, and fails on any corrupt object.
   // Otherwise the replay falls back to other objects, such as an older base.

@@ -10,8 +10,9 @@
 namespace kv::backup {
 namespace {
 
-// Raises `highest` to the last revision in the backup. Also reads the object names, because the
-// `head` object may be missing or old. Nothing is authenticated, because overestimating is safe.
+// Raises `highest` to the last revision in the backup. It checks the names of the bases and
+// segments as well as the `head` object, which may be missing or stale. Nothing is authenticated,
+// because overestimating is safe.
 absl::Status RaiseToEndOf(const Repository& repository, Revision& highest) {
   ASSIGN_OR_RETURN(const Repository::HeadResult found, repository.ReadHead());
   const Point last = found.head ? found.head->last : Point();
@@ -43,6 +44,8 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
   return [&planner, options](const std::string& target) mutable -> absl::StatusOr<SnapshotInfo> {
     SnapshotInfo info;
     info.header.cluster_id = planner.repository().cluster_id();
+    // An empty `target` asks only for a check of the source, so plan the restore without running
+    // it.
     if (target.empty()) {
       ASSIGN_OR_RETURN(const Plan plan, planner.Choose(options.target));
       info.header.revision = plan.end.revision;

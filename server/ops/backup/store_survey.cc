@@ -27,8 +27,8 @@ cluster::BackupEnd ToBackupEnd(const Options& options, uint64_t cluster_id,
   return end;
 }
 
-// Whether the backup diverges from `own`, this member's lineage. Checks the backup's `head` object,
-// its newest base snapshot, and the last log segment that `own` can be compared with.
+// Whether the backup diverges from this member's log, which `own` summarizes. Checks the backup's
+// `head` object, its newest base snapshot, and the last log segment that `own` covers.
 bool IsForeign(const Repository& repository, const RestorableEnd& end, const Lineage& own) {
   const auto differs = [&own](const EntryClaim& claim) {
     return own.Compare(claim) == Lineage::Match::kDiverged;
@@ -49,7 +49,8 @@ bool IsForeign(const Repository& repository, const RestorableEnd& end, const Lin
 
 }  // namespace
 
-// Tasks on `reader_` may use only `deadline` and `own`.
+// The state of one Read. It belongs to the node's loop, so tasks on `reader_` may use only the
+// constants `deadline` and `own`.
 struct StoreSurvey::Request {
   const uint64_t restore_setting;
   const absl::Duration deadline;
@@ -79,6 +80,8 @@ void StoreSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Lineage own,
                                                          context_.runtime.Uptime() + timeout,
                                                          std::move(own), std::move(done)});
   reader_->Post([this, request, cluster_id] { ReadStore(request, cluster_id); });
+  // On timeout, report the results so far plus an error. This has no effect if `done` has already
+  // run.
   context_.loop->PostAfter(timeout, [this, request, timeout] {
     request->ends.push_back(ToBackupEnd(
         options_, 0,
@@ -113,6 +116,8 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
     }
     add(std::move(end));
   } else {
+    // Read the backup of cluster `first` before the others. If its history has forked, it has
+    // several backups (timelines), and each is compared with the local log.
     const auto is_preferred = [first](uint64_t id) { return IsSameCluster(id, first); };
     if (first != 0 && std::ranges::none_of(*ids, is_preferred)) ids->push_back(first);
     std::ranges::sort(*ids, {}, [&](uint64_t id) { return std::pair(!is_preferred(id), id); });
@@ -124,14 +129,17 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
       row.foreign = end.ok() && is_preferred(id) && std::ranges::count_if(*ids, is_preferred) > 1 &&
                     IsForeign(repository, *end, request->own);
       const auto found = repository.ReadHead();
-      // If `head` is unreadable or missing, assume that the cluster has used --restore-from.
+      // If the `head` object is unreadable or missing, assume that this cluster was started with
+      // the same --restore-from value as this process.
       row.used_restore_setting = !found.ok() || (end.ok() && !found->head);
       add(std::move(row));
       if (found.ok() && found->head) add_head(ClusterBackup{id, *found->head});
-      // Also report an error if no key verifies the `head` object: a forgery, or a missing key.
+      // If no key authenticates the `head` object, also report an error, because either the object
+      // is forged or this member lacks a key.
       if (end.ok() && NeedsOtherKey(end->head)) add(ToBackupEnd(options_, 0, end->head));
     }
   }
+  // Call BeginAboveClusters only to learn the highest revision in the store.
   RestoreOptions restore;
   if (ids.ok()) BeginAboveClusters(*options_.store, restore).IgnoreError();
   context_.handle->Post([request, highest = restore.above] {

@@ -26,7 +26,7 @@ class StoreSurvey final : public BackupSurvey {
 
   NodeContext& context_;
   const Options& options_;
-  std::unique_ptr<Loop> reader_;  // Null until it is needed.
+  std::unique_ptr<Loop> reader_;  // Created on first use.
 };
 
 }  // namespace kv::backup

@@ -11,8 +11,8 @@
 namespace kv::backup {
 namespace {
 
-// Looks after `end.last` for the newest object that is encrypted with an unknown key. Returns that
-// object's last log index, or 0 if there is none.
+// Finds the newest object beyond `end.last` that is encrypted with an unknown key. Returns its last
+// log index, or 0 if there is none or a newer object is authentic.
 absl::StatusOr<Index> FindLockedEntry(const Repository& repository, const TimelineEnd& end) {
   ASSIGN_OR_RETURN(const auto segments, repository.ListSegments(end.last.index));
   ASSIGN_OR_RETURN(const auto bases, repository.ListBases());
@@ -38,8 +38,9 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
   TimelineEnd end;
   ASSIGN_OR_RETURN(end.found, repository.ReadHead());
   const BackupHead head = end.found.head.value_or(BackupHead());
-  // Start with the claim of the `head` object, even if it is not authenticated. It may come from a
-  // copy of the cluster that uses another key, and this member must then avoid the timeline.
+  // Start with the last entry according to the `head` object, even if that is not authenticated. It
+  // may come from a copy of the cluster that uses another key, in which case this member must stay
+  // off this timeline (branch of the backup).
   const EntryClaim head_claim{head.last.index, 0, head.digest, head.landmark};
   end.claim = head_claim;
   EntryClaim base;
@@ -54,10 +55,12 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
     return objects.status();
   }
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts.kv_store.Latest()));
+  // If the local history can't confirm or refute the last entry, compare the newest base instead.
   if (base.index != 0 && lineage.Compare(end.claim) == Lineage::Match::kUnknown) end.claim = base;
   if (!end.found.authentic.ok()) {
     ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(repository, end));
     end.locked = locked != 0;
+    // Unless a fork is already proven, compare what little is known about the unreadable objects.
     if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged)
       end.claim = end.found.head ? head_claim : EntryClaim{.index = locked};
   }

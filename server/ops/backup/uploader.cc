@@ -72,8 +72,8 @@ void Uploader::Round() {
   const absl::Duration began = parts_.runtime.Uptime();
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
-  // Restart the period in which this member counts as the only uploader. A slow round restarts it
-  // too, because the round may have overwritten another member's head without noticing.
+  // This member can claim to be the only uploader only after a run of quick, successful uploads. A
+  // slow round ends the run, because it may have overwritten another member's `head` unnoticed.
   if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2)
     alone_since_ = now;
   if (!status.ok()) {
@@ -96,8 +96,8 @@ void Uploader::Round() {
                 .other_timelines = other_timelines_,
                 .other_clusters = other_clusters_.Concurrent(),
                 .competing_backups = competing};
-  // The claim to be the only uploader has an expiry time. If the next round hangs, the claim
-  // expires before a member that takes over can make its own.
+  // Let the claim to be the only uploader expire. If the next round hangs and another member takes
+  // over, the two then never make that claim at the same time.
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
     published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
   }
@@ -113,8 +113,9 @@ void Uploader::ProposeTimestamp() {
                          });
 }
 
-// Returns true if this member must not upload, because its state is untrusted or a leader can
-// repair it. Other corrupt members keep uploading, since the backup may soon be the only copy.
+// Returns true if this member's state is untrusted, or is corrupt and a leader can repair it. A
+// corrupt member that can't be repaired keeps uploading, since the backup may soon be the only
+// copy.
 bool Uploader::MustNotUpload() const {
   const std::optional<raft::RepairOffer> offer = parts_.replica.Status().core.repair;
   return !parts_.kv_store.IsTrusted() || (offer && offer != raft::RepairOffer::kNone);
@@ -141,15 +142,16 @@ absl::Status Uploader::TryRound() {
         "use a new --backup-url",
         repository.UrlOf(""));
   }
-  // A timeline that ends at head_ is this member's own. The lineage may not confirm that yet,
-  // because entries reach the journal before they reach the lineage.
+  // The timeline matches this member's log if it ends at head_, or if it was emptied after this
+  // member joined it. The lineage (this member's record of its log history) may not confirm head_
+  // yet, because entries reach the journal first.
   const bool matches_head = end.claim.index == head_.last.index && end.claim.digest == head_.digest;
   const bool timeline_was_wiped = end.last.index == 0 && HasJoinedTimeline() && !end.locked;
   if (matches_head || timeline_was_wiped) end.match = Lineage::Match::kSame;
-  // If the log may have forked, join this timeline only if the lineage proves a match. A fork is
-  // possible if there are other timelines, or objects that need an unknown key. Without such signs,
-  // don't require proof, because a valid backup may have none: its head may predate every landmark,
-  // or the cluster may have just enabled encryption and be unable to authenticate older objects.
+  // If there are signs of a fork, namely other timelines or objects that need an unknown key, join
+  // this timeline only if it provably matches the local log. Otherwise don't require proof, because
+  // a valid backup may lack it: its head may be older than the lineage, or the cluster may have
+  // just enabled encryption and be unable to authenticate older objects.
   const bool may_be_foreign =
       !other_timelines_.empty() || (end.locked && (end.last.index != 0 || !end.found.head));
   if (end.match == Lineage::Match::kUnknown && !HasJoinedTimeline() && may_be_foreign) {
@@ -161,8 +163,8 @@ absl::Status Uploader::TryRound() {
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
-  // Also check the uploaded entry that the base manager has sampled: a copy of the cluster may
-  // write to the same folder.
+  // Also compare the uploaded entry that the base manager has sampled with the local log, because a
+  // copy of the cluster may be writing to the same folder.
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   const EntryClaim suspect = bases_.findings().suspect;
   RETURN_IF_ERROR(MatchesOwnLog(repository, suspect, lineage.Compare(suspect)).status());
@@ -170,7 +172,8 @@ absl::Status Uploader::TryRound() {
   RETURN_IF_ERROR(FillGap(repository));
   journal_.DropThrough(head_.last.index);
   other_clusters_.Refresh(repository.keys());
-  // Only the leader overwrites an unauthenticated `head`. A follower may just lack a new key.
+  // Only the leader overwrites a `head` that it can't authenticate, because a follower may simply
+  // not have received a new key yet.
   uploads_ = IsOurTurn() && (head_authenticity_.ok() || parts_.replica.leading());
   return uploads_ ? Upload(repository) : absl::OkStatus();
 }
@@ -191,7 +194,8 @@ absl::Status Uploader::ChooseTimeline() {
     timeline_ = std::max(timeline_, found.all.back());
   }
   other_timelines_.clear();
-  // Ignore later timelines that need an unknown key, because anybody can forge them.
+  // Count a timeline that needs an unknown key only if it precedes the current one, because anybody
+  // can forge a later one.
   std::ranges::copy_if(found.locked, std::back_inserter(found.all),
                        [this](uint64_t number) { return number < timeline_; });
   for (const uint64_t number : found.all) {
@@ -216,9 +220,10 @@ absl::StatusOr<bool> Uploader::MatchesOwnLog(const Repository& repository, const
   return match != Lineage::Match::kNotAppliedYet;
 }
 
-// Stops uploading and returns an error. The leader also commits a LandmarkCommand and then starts a
-// new timeline. The commit proves that the leader has every entry that its cluster has uploaded,
-// and ensures that the new timeline is not a prefix of the other log.
+// Handles a timeline that doesn't match this member's log: stops uploading and returns an error.
+// The leader also commits a LandmarkCommand, compares `claim` again, and starts a new timeline if
+// it still conflicts. The commit proves that the leader has every entry that its cluster has
+// uploaded, and ensures that the new timeline is not a prefix of the conflicting log.
 absl::Status Uploader::LeaveTimeline(const Repository& repository,
                                      std::optional<EntryClaim> claim) {
   uploads_ = false;
@@ -258,6 +263,8 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   const Repository::HeadResult& found = end.found;
   const bool is_authentic = found.authentic.ok();
   const BackupHead read = is_authentic ? *found.head : BackupHead();
+  // Without an authentic `head` object, resume after the last authentic segment. Marking a gap
+  // there keeps it from counting as restorable until the base manager has checked it.
   if (!is_authentic && !HasJoinedTimeline() && end.digest != 0) {
     SetLastPoint(head_, end.last, end.digest);
     head_.gap_through = end.last.index;
@@ -270,7 +277,8 @@ void Uploader::LearnHead(const TimelineEnd& end) {
     head_ = read;
     return;
   }
-  // The stored `head` went backwards (a late write, or lost objects). Recheck the store.
+  // The stored `head` went backwards, because of a delayed write or lost objects. Clear the
+  // findings of the base manager, so that it checks the store again.
   if (!is_authentic) {
     spdlog::warn("backup: {}; check that the store is intact and mounted",
                  Message(found.authentic));
@@ -298,6 +306,8 @@ bool Uploader::IsOurTurn() {
   }
   if (parts_.replica.leading() || stored_.uploader == parts_.replica.id()) return true;
   const bool lacks_heartbeat = HeartbeatIsDue() && parts_.replica.leader() != 0;
+  // A follower takes over only if the backup has been overdue for a while, so restart the wait as
+  // long as it is up to date.
   if (applied == stored_.last.index && !lacks_heartbeat) waiting_since_ = now;
   if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
   COVER("backup.follower_takes_over");
@@ -320,7 +330,8 @@ absl::Status Uploader::FillGap(const Repository& repository) {
 }
 
 absl::Status Uploader::Upload(const Repository& repository) {
-  // Upload through the applied index. The journal gets each entry before that index advances.
+  // Upload everything up to the applied index. Entries reach the journal before that index
+  // advances, so none of them is still on its way.
   const AppliedState applied = parts_.kv_store.applied_state();
   const Point state = parts_.PointOf(applied);
   // A new backup starts at `state`. No restore needs earlier entries, which may lack timestamps.
@@ -339,8 +350,8 @@ absl::Status Uploader::Upload(const Repository& repository) {
   if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   RETURN_IF_ERROR(WriteHead(repository));
   if (!HeartbeatIsDue()) return absl::OkStatus();
-  // Advance the time in `head` if the cluster is idle. Confirm that with a linearizable read,
-  // because this member may be partitioned.
+  // If the cluster is idle, advance the time in `head`. Use a linearizable read to confirm that it
+  // is idle, because this member may be partitioned.
   parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
     if (result.error != ReplicaError::kNone) return;
     loop_->Post([this, state, now] {
@@ -376,7 +387,8 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   const BaseManager::Findings found = bases_.findings();
   if (found.chain_end) {
     const bool continues = found.complete && found.chain_end->index >= head_.gap_through;
-    // Keep the old restorable range while a gap is unchecked or a new base is ahead of head_.last.
+    // Update the restorable range, except while the base manager hasn't checked the latest gap or
+    // its newest base is ahead of head_.last.
     if (!found.complete || (continues && found.chain_end->index <= head_.last.index)) {
       head_.restorable = found.complete ? head_.last : *found.chain_end;
       head_.first = found.first;
@@ -391,8 +403,8 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   head_.uploader = parts_.replica.id();
   ASSIGN_OR_RETURN(const Lineage lineage, Lineage::Read(parts_.kv_store.Latest()));
   head_.landmark = lineage.LandmarkAt(head_.last.index);
-  // Only the leader updates the relations, because they imply that this cluster is alive. A member
-  // without a quorum may have outlived its cluster.
+  // Only the leader records which other clusters it has seen, because that record proves that this
+  // cluster was still alive. A member without a quorum may have outlived its cluster.
   if (parts_.replica.leading())
     head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
   if (head_ == stored_ && head_authenticity_.ok()) return absl::OkStatus();

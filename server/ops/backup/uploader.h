@@ -45,6 +45,7 @@ class Uploader {
   void ProposeTimestamp();
   bool MustNotUpload() const;
   absl::Status TryRound();
+  // A timeline is one branch of the backup. A new one begins when the log forks (timelines.h).
   uint64_t TimelineId() const { return kv::TimelineId(parts_.replica.cluster_id(), timeline_); }
   absl::Status ChooseTimeline();
   // Makes the next round call ChooseTimeline.

@@ -5,7 +5,8 @@
 namespace kv::api {
 namespace {
 
-// The Content-Security-Policy. Markup injected through a key or value cannot run or load anything.
+// This Content-Security-Policy ensures that markup injected through a key or value cannot run or
+// load anything.
 constexpr char kPolicy[] =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -32,6 +33,8 @@ HttpRoutes ConsoleRoutes(const std::string& folder, bool read_only, ReadClusterJ
   for (const ConsoleFile& file : files) {
     const std::string path = file.name == "index.html" ? folder : folder + std::string(file.name);
     routes[path] = [path, file](const HttpRequest& request, HttpRespond respond) {
+      // The route for `folder` also matches every unknown path below it, so check for an exact
+      // match.
       std::move(respond)(request.path == path ? Serve(file)
                                               : HttpResponse{404, "404 page not found\n"});
     };

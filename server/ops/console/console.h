@@ -1,6 +1,6 @@
 // The HTTP routes of the web console: its static files, and the cluster status as cluster.json.
-// They need no authentication. Everything else comes from the JSON API, with the user's
-// credentials.
+// These routes need no authentication. The console fetches all other data from the JSON API, with
+// the user's credentials.
 #pragma once
 
 #include <functional>

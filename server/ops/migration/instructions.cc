@@ -47,8 +47,8 @@ std::string EtcdMigrationInstructions(const StartOptions& config, const absl::St
   const std::string refusal = fmt::format(
       "{} is a data directory of etcd. kvd cannot convert it, and has not changed it: {}.", old_dir,
       Message(reason));
-  // Don't suggest restoring this database, which could lose writes. The steps include a put because
-  // etcd 3.4 records its index only with a write.
+  // Restoring this database could lose writes, so ask for a clean shutdown of etcd instead. The
+  // steps include a put, because etcd 3.4 saves its applied index only together with a write.
   if (absl::IsDataLoss(reason)) {
     return refusal +
            " Start etcd there again, and stop its clients. Then put any key, stop etcd with "

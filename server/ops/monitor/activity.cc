@@ -74,6 +74,8 @@ void Activity::AddTo(kvd::internal::Report& report, absl::Duration now) const {
     for (size_t kind = 0; kind < kKinds; ++kind) {
       const Sample& sample = window.samples[kind];
       for (const Item& item : sample.items) {
+        // A sampled item also represents the items that were left out. Priority sampling estimates
+        // its weight as the larger of its own weight and the threshold.
         const double stands_for = std::max(1.0, sample.threshold / LoadOf(item.count, item.bytes));
         kvd::internal::Report::Sample& wire = *report.add_samples();
         wire.set_key(item.key);

@@ -31,7 +31,8 @@ namespace kv::api {
 
 inline constexpr int kSlowRequestsMax = 50;
 
-// The load of `count` requests or events with `bytes` in total. 4 KiB cost about one request.
+// The load of `count` requests or events with `bytes` in total. Every 4 KiB counts as one more
+// request.
 inline double LoadOf(double count, double bytes) { return count + bytes / 4096; }
 
 class Activity final : public ActivityRecorder {
@@ -70,7 +71,8 @@ class Activity final : public ActivityRecorder {
   };
 
   std::atomic<uint64_t> draws_ = 0;
-  std::array<std::atomic<double>, kKinds> thresholds_ = {};  // A copy from the newest window.
+  // The newest window's thresholds, copied so that Count can read them without the lock.
+  std::array<std::atomic<double>, kKinds> thresholds_ = {};
   mutable Mutex mutex_;
   std::deque<Window> windows_ ABSL_GUARDED_BY(mutex_);  // The oldest comes first.
   std::deque<kvd::v1::SlowRequest> slow_requests_ ABSL_GUARDED_BY(mutex_);

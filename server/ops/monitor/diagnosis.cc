@@ -28,8 +28,8 @@ using kvd::v1::Problem;
 // Warn above this lag in entries. Some lag is normal, because members report at different times.
 constexpr uint64_t kLagWarning = 10'000;
 constexpr uint64_t kFullPercent = 80;
-// Treat this usage as full. It rarely reaches 100%, because the write that would exceed the limit
-// is rejected.
+// Treat a member as full at this percentage of its limit. Usage rarely reaches 100%, because the
+// write that would exceed the limit is rejected.
 constexpr uint64_t kAtLimitPercent = 99;
 constexpr int64_t kBackupLagIntervals = 6;
 constexpr int64_t kHourSeconds = 3600;
@@ -37,6 +37,7 @@ constexpr int64_t kCertificateWarningHours = int64_t{14} * 24;  // As in the Pro
 
 bool Answers(const MemberStatus& member) { return member.role() != MemberStatus::DOWN; }
 
+// Whether any member knows of a leader.
 bool HasLeader(const Cluster& cluster) {
   return std::ranges::count(cluster.members(), 0U, &MemberStatus::leader_id) <
          cluster.members_size();
@@ -67,8 +68,8 @@ void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summar
 uint64_t PercentOfOwnLimit(const MemberStatus& member) {
   return member.data_bytes_max() == 0 ? 0 : member.data_bytes() * 100 / member.data_bytes_max();
 }
-// Returns 0 for a standby, because its limit doesn't block writes and so is no reason to delete
-// data.
+// Like PercentOfOwnLimit, but returns 0 for a standby (a learner that serves clients). Its limit
+// doesn't block writes, so the operator should not be told to delete data because of it.
 uint64_t PercentOfLimit(const MemberStatus& member) {
   return member.standby() ? 0 : PercentOfOwnLimit(member);
 }
@@ -202,8 +203,9 @@ bool LacksRoom(const MemberStatus& member, const Cluster& cluster) {
          (disk.total() > 0 && disk.IsTooSmallFor(NewestMember(cluster).data_bytes()));
 }
 
-// Whether a member that is low on space may be needed for quorum only because a voter is down. The
-// operator must not delete keys then, because filling that disk would lose the quorum.
+// Whether one member is low on disk space while another is down, so that the quorum may depend on
+// the nearly full disk. The operator must not delete keys then, because deletions also use space,
+// and filling that disk would lose the quorum.
 bool LowDiskStandsInForDownVoter(const Cluster& cluster) {
   const auto is_low_on_space = [&](const MemberStatus& each) {
     return !each.standby() && Answers(each) && LacksRoom(each, cluster);
@@ -217,6 +219,7 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
   const auto has_room = [&cluster](MemberId id) {
     return Answers(*FindMember(cluster, id)) && !LacksRoom(*FindMember(cluster, id), cluster);
   };
+  // How many more voters with enough disk space may fail. A standby can't endanger the quorum.
   const int spare = member.standby() ? 1 : raft::FailureTolerance(members, has_room);
   std::string step = "Enlarge the disk, or delete other files on it.";
   if (spare < 0 && LowDiskStandsInForDownVoter(cluster)) {
@@ -328,7 +331,7 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   }
   for (const kvd::v1::Certificate& certificate : member.certificates()) {
     const int64_t hours = certificate.seconds_left() / kHourSeconds;
-    // Skip expired certificates too, because member.warnings() already reports them.
+    // Warn only about certificates that expire soon. member.warnings() reports the expired ones.
     if (certificate.seconds_left() < 0 || hours >= kCertificateWarningHours) continue;
     AddProblem(cluster, Problem::WARNING,
                fmt::format("the certificate of the {} port of member {} expires in {}",
@@ -422,7 +425,8 @@ void CheckBackup(Cluster& cluster) {
 // Warns if several members each believe that they are the only uploader. Comparing their URLs would
 // not work: equal paths may be separate disks, and different paths the same one.
 void CheckBackupIsShared(Cluster& cluster) {
-  std::map<uint64_t, std::vector<std::string>> timelines;  // Each one has its own uploader.
+  // Group the uploaders by timeline (branch of a forked backup), since each rightly has its own.
+  std::map<uint64_t, std::vector<std::string>> timelines;
   for (const MemberStatus& member : cluster.members()) {
     const kvd::v1::ContinuousBackup& backup = member.backup();
     if (!backup.uploads_alone()) continue;
@@ -444,11 +448,12 @@ size_t CountListed(std::string_view list) {
   return names.size();
 }
 
-// Warns if --join or --initial-cluster lists too few members. A member with an empty data directory
-// asks only the listed hosts before it bootstraps a cluster. Comparing counts is enough, because a
-// listed host that no longer exists doesn't answer, which prevents the bootstrap.
+// Warns if --join or --initial-cluster lists too few members. That is dangerous, because a member
+// with an empty data directory asks only the listed hosts before it bootstraps a new cluster.
+// Comparing counts is enough: if a list names a host that no longer exists, that host doesn't
+// answer, which prevents the bootstrap.
 void CheckLists(Cluster& cluster) {
-  std::set<std::string> all;  // A member and its replacement have the same name.
+  std::set<std::string> all;  // Count names, because a member and its replacement share one.
   std::map<std::string, std::vector<std::string>> lists, initial_members;
   for (const MemberStatus& member : cluster.members()) {
     all.insert(member.name());
@@ -465,7 +470,8 @@ void CheckLists(Cluster& cluster) {
                            step));
   };
   for (const auto& [list, names] : initial_members) {
-    if (names.size() != CountListed(list)) continue;  // Initial members need identical lists.
+    // A list can bootstrap a cluster only if all the members on it use that same list.
+    if (names.size() != CountListed(list)) continue;
     check("--initial-cluster", names.size(), names, "Give them `--initial-cluster-state=existing`");
   }
   for (const auto& [list, names] : lists)
@@ -594,7 +600,8 @@ kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_versio
   for (const MemberStatus& member : cluster.members()) {
     if (is_newer(member)) continue;
     upgrade.add_waits_for(member.name());
-    // Only a reachable old member proves that rollback is possible; others may have been upgraded.
+    // Only a reachable member with the old version proves that a rollback is possible. One that is
+    // down may already have been upgraded.
     if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
   }
   return upgrade;

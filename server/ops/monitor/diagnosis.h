@@ -30,7 +30,8 @@ void Diagnose(const raft::Members& members, kvd::v1::ClusterStatusResponse& clus
 // rejected requests. Unless `names_clients` is set, also removes client identities from `cluster`.
 void DiagnoseClients(kvd::v1::ClusterStatusResponse& cluster, bool names_clients);
 
-// Adds one problem for all quotas that are nearly full. It may name the prefix of the fullest one.
+// Adds a single problem that covers all nearly full quotas. If `public_prefixes` is set, the
+// message names the key prefix of the fullest one.
 void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public_prefixes,
                     kvd::v1::ClusterStatusResponse& cluster);
 

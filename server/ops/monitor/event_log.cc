@@ -19,7 +19,7 @@ namespace {
 constexpr size_t kEventTextBytesMax = 400;
 constexpr size_t kEventBytesMax = 1024;
 
-// Truncates the text so that it is a valid protobuf string.
+// Truncates `text` to at most kEventTextBytesMax bytes of valid UTF-8, which protobuf requires.
 std::string EventText(std::string_view text) {
   return std::string(text.substr(0, Utf8Bytes(text.substr(0, kEventTextBytesMax))));
 }
@@ -34,7 +34,7 @@ bool EventLog::Observe(Facts facts) {
   }
   const Facts before = std::exchange(*facts_, std::move(facts));
   ObserveLeader(before);
-  // Skip configurations from before this member was added, which it replays after joining.
+  // A member that has just joined replays older membership changes. Don't report those as new.
   if (facts_->members != before.members && before.members.IsMember(self_))
     ObserveMembers(before.members);
   for (const RaisedAlarm& alarm : facts_->maintenance.alarms()) {
@@ -49,8 +49,8 @@ bool EventLog::Observe(Facts facts) {
   return std::exchange(has_new_event_, false);
 }
 
-// Only the new leader and a leader that transferred leadership record the change, because other
-// members may learn of it much later.
+// A leader change is recorded only by the new leader and, after a leadership transfer, by the old
+// one. Other members may learn of it much later, so they would record the wrong time.
 void EventLog::ObserveLeader(const Facts& before) {
   const MemberId leader = facts_->leader;
   const Term term = facts_->term;
@@ -79,7 +79,7 @@ std::string EventLog::WhyElected() const {
   return fmt::format("the voters lost contact with the leader {}", name);
 }
 
-// All members record these events, because a leader cannot report its own removal.
+// Every member records membership changes, because the leader cannot report its own removal.
 void EventLog::ObserveMembers(const raft::Members& before) {
   constexpr char kClientRequestReason[] = "a client asked for it";
   const raft::Members& members = facts_->members;
@@ -130,7 +130,8 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
                                           MemberDisplayName(facts_->members, alarm.member_id()),
                                           raised ? "was raised" : "ended");
   const Event* newest = Newest(Event::ALARM, alarm.member_id());
-  if (newest != nullptr && newest->summary() == summary) return;  // The previous leader saw it.
+  // The previous leader has already recorded this event.
+  if (newest != nullptr && newest->summary() == summary) return;
   const char* const cause = is_nospace
                                 ? "the store was reported as full"
                                 : "its data was reported to differ from that of other members";
@@ -143,7 +144,8 @@ void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
   const kvd::v1::DiskHealth& disk = facts_->disk;
   const std::string name = MemberDisplayName(facts_->members, self_);
   if (const int64_t second = disk.last_repair_time(); second != before.last_repair_time()) {
-    // The repair time is stored in whole seconds. Round up so that it sorts after the corruption.
+    // The repair time is stored in whole seconds. Round it up so that this event sorts after the
+    // DAMAGE event that led to the repair.
     Record(Event::REPAIR, self_, fmt::format("repair-{}", second), name + " replaced damaged files",
            before.damage().empty() ? "its log names the damage" : before.damage(),
            std::min(facts_->now, absl::FromUnixSeconds(second + 1)));
@@ -205,8 +207,9 @@ void EventLog::Record(Event::Kind kind, MemberId member, const std::string& occa
 }
 
 bool EventLog::Insert(const Event& event) {
-  // All members must pick the same record among duplicates. Records can differ because only the
-  // previous leader knows about a transfer, and a lagging member sees changes late.
+  // Several members may record the same event with different details: only the old leader knows
+  // about a transfer, and a lagging member sees changes late. So that all keep the same version,
+  // the lowest rank wins: a transfer, then the earliest time, then the longest reason.
   const auto rank = [](const Event& e) {
     return std::tuple(e.kind() != Event::TRANSFER, e.time_ms(), -std::ssize(e.reason()));
   };

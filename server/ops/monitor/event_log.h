@@ -23,12 +23,13 @@ class EventLog {
   using Events = google::protobuf::RepeatedPtrField<Event>;
   static constexpr int kEventsMax = 100;  // Older events are dropped.
 
+  // The member's state at one point in time.
   struct Facts {
     absl::Time now{};
     absl::Duration uptime{};
     Term term = 0;
     MemberId leader = 0;
-    LeaderTransfer transfer{};  // The last transfer that this member began.
+    LeaderTransfer transfer{};  // The last leadership transfer that this member began.
     raft::Members members{};    // The applied configuration.
     MaintenanceState maintenance{};
     kvd::v1::DiskHealth disk{};
@@ -51,15 +52,17 @@ class EventLog {
   void ObserveDisk(const kvd::v1::DiskHealth& before);
   std::string WhyElected() const;
   const Event* Newest(Event::Kind kind, MemberId member) const;
-  // `occasion` distinguishes events about the same member. If it is empty, the time is used.
+  // The event's ID consists of `member` and `occasion`, such as "term-7", so members that see the
+  // same event give it the same ID. If `occasion` is empty, the time takes its place.
   void Record(Event::Kind kind, MemberId member, const std::string& occasion,
               const std::string& summary, const std::string& reason,
               std::optional<absl::Time> time = {});
+  // Returns false if the log already has an equal or better version of the event.
   bool Insert(const Event& event);
 
   const MemberId self_;
   std::optional<Facts> facts_;
-  MemberId last_leader_ = 0;  // It stays set while there is no leader.
+  MemberId last_leader_ = 0;  // The last known leader, kept even while there is none.
   bool has_new_event_ = false;
   std::vector<Event> events_;  // Sorted by time.
 };

@@ -20,9 +20,9 @@ using ClientKey = std::pair<std::string_view, std::string_view>;  // Address and
 
 constexpr double kHeavyShare = 0.05;
 constexpr size_t kRowsPerRate = 25;
-constexpr size_t kDirectoryDepthMax = 8;  // Bounds the work for keys that consist of slashes.
+constexpr size_t kDirectoryDepthMax = 8;  // Bounds the work for a key with very many slashes.
 
-// Samples with the sums of their rates.
+// A set of sampled requests and their total rates.
 struct Group {
   std::vector<const Sample*> samples;
   std::array<double, 4> rates = {};  // Reads, writes, events, bytes.
@@ -64,7 +64,8 @@ auto Busiest(const Group& all, auto name_of) {
                                    [](const auto& group) { return group.second.load(); });
 }
 
-// Returns the names of the top kRowsPerRate groups for each rate, by descending load.
+// Picks the top kRowsPerRate groups for each of the four rates, and returns the names of all picked
+// groups, busiest first.
 template <typename Name>
 std::vector<Name> Highest(const std::map<Name, Group>& groups) {
   std::set<Name> chosen;
@@ -82,7 +83,8 @@ std::vector<Name> Highest(const std::map<Name, Group>& groups) {
   return names;
 }
 
-// Returns the key up to its last '/' or ':'. A key such as user123 is cut before its first digit.
+// Returns the sample's key through its last '/' or ':'. A key without directories, such as user123,
+// is cut before its first digit instead.
 std::string_view DirectoryOf(const Sample* sample) {
   const std::string_view key = sample->key();
   size_t size = 0;
@@ -92,7 +94,8 @@ std::string_view DirectoryOf(const Sample* sample) {
   return key.substr(0, size > 1 ? size : key.find_first_of("0123456789"));
 }
 
-// Groups the samples by directory, and merges each group that is not heavy into its parent.
+// Groups the samples by directory. A directory with too small a share of the traffic (see
+// IsHeavyIn) is merged into its parent.
 std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
   std::map<std::string_view, Group> pending = GroupBy(all, DirectoryOf);
   std::map<std::string_view, Group> heavy;
@@ -111,6 +114,7 @@ std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
   return heavy;
 }
 
+// Adds the busiest prefixes and the busiest clients to `response`.
 void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
   Group with_key;
   for (const Sample* sample : all.samples) {
@@ -152,7 +156,8 @@ void MergeRows(const std::string& member, const Rows& rows, auto order, int rows
   if (all.size() > rows_max) all.DeleteSubrange(rows_max, all.size() - rows_max);
 }
 
-// Takes the usage from the most up-to-date member, and the rejections from all members.
+// Reports each quota's usage as the most up-to-date member sees it, and sums its rejections over
+// all members. The fullest quota comes first.
 void MergeQuotas(const std::vector<kvd::internal::Report>& reports,
                  kvd::v1::ActivityResponse& response) {
   if (reports.empty()) return;

@@ -9,7 +9,8 @@ namespace {
 
 constexpr int kIntervals = 180;
 
-// Returns the quantile `share` of a cumulative histogram, like Prometheus' histogram_quantile.
+// Estimates a quantile like Prometheus' histogram_quantile; `share` is 0.99 for the p99. `within`
+// is a cumulative histogram, which maps each bucket's upper bound to its count.
 double Quantile(const std::map<double, double>& within, double share) {
   const double rank = within.empty() ? 0 : share * within.rbegin()->second;
   double lower = 0;
@@ -38,9 +39,10 @@ int64_t EndOfInterval(absl::Time time) {
 void LoadRecorder::Add(Reading now) {
   if (last_ && EndOfInterval(now.time) == EndOfInterval(last_->time)) return;
   const std::optional<Reading> before = std::exchange(last_, now);
-  if (!before || now.time < before->time)
-    return series_.Clear();  // The clock may have been set back.
+  // Start a new series on the first reading, or if the wall clock was set back.
+  if (!before || now.time < before->time) return series_.Clear();
   const double seconds = absl::ToDoubleSeconds(now.uptime - before->uptime);
+  // Subtract the previous histogram, which leaves only the requests of this interval.
   for (const auto& [bound, count] : before->requests.within) now.requests.within[bound] -= count;
   Append(series_.mutable_time(), EndOfInterval(now.time));
   Append(series_.mutable_reads(), (now.requests.reads - before->requests.reads) / seconds);

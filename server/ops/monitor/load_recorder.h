@@ -16,8 +16,8 @@ class LoadRecorder {
   static constexpr absl::Duration kInterval = absl::Seconds(5);
 
   struct Reading {
-    absl::Duration uptime;  // The rates are computed from this clock.
-    absl::Time time;        // Labels the interval, so that the intervals of all members line up.
+    absl::Duration uptime;  // Monotonic time, which is used to compute the rates.
+    absl::Time time;        // Wall-clock time, which aligns the data points of all members.
     RequestTotals requests = {};
     WatchHub::Counts watch = {};
   };

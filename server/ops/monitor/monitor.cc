@@ -27,7 +27,8 @@ using kvd::v1::MemberStatus;
 constexpr char kReportCall[] = "report";
 constexpr char kEventsCall[] = "events";
 constexpr absl::Duration kEventsInterval = absl::Milliseconds(200);
-constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);  // The console asks every 2 s.
+// This is shorter than the 2 s between the web console's status requests.
+constexpr absl::Duration kReportTimeout = absl::Milliseconds(1500);
 constexpr absl::Duration kMinSurveyInterval = absl::Milliseconds(250);
 // At most this many clients wait for a survey, which collects a report from every member. Further
 // clients get the last result, if it is recent.
@@ -35,7 +36,7 @@ constexpr size_t kCallersMax = 64;
 constexpr absl::Duration kAnswerAgeMax = absl::Seconds(3);
 // How long a status request waits for MeasureHistoryShare. After that, it uses the previous result.
 constexpr absl::Duration kHistoryShareTimeout = absl::Seconds(1);
-// After a measurement that took time t, the next one waits for kSharePauseFactor * t.
+// If MeasureHistoryShare took time t, it doesn't measure again for kSharePauseFactor * t.
 constexpr int kSharePauseFactor = 10;
 
 LocalIdentity IdsOf(const Replica& replica) {
@@ -107,7 +108,8 @@ void Monitor::Start(MonitoredServices services) {
     parts_.network->Handle(kReportCall,
                            ServeOnLoop(handle_, std::bind_front(&Monitor::Serve, this)));
   }
-  // Do this last, so that if two members start together, at least one reaches the other.
+  // The first poll sends this member's START event to the others. Do it after registering the
+  // handlers, so that if two members start together, at least one reaches the other.
   loop_->Post([this] { PollEvents(); });
 }
 
@@ -124,7 +126,8 @@ std::future<void> Monitor::AnnounceStop() {
   events_.RecordStop(parts_.now());
   const auto pending = std::make_shared<std::promise<void>>();
   ShareEvents(pending);
-  return pending->get_future();  // It becomes ready when the promise is destroyed.
+  // The future becomes ready when ShareEvents releases the last reference to the promise.
+  return pending->get_future();
 }
 
 void Monitor::ClusterStatus(Encoding encoding, Done<std::string> done) {
@@ -150,6 +153,7 @@ void Monitor::Ask(Query* query, Encoding encoding, Done<std::string> done) {
       });
 }
 
+// Builds this member's own report, then continues in AskOthers to collect the other members'.
 void Monitor::BeginSurvey(Query& query) {
   const auto ask_others = OnLoop(handle_, std::bind_front(&Monitor::AskOthers, this, &query));
   ReportTo(PeerCompletion(ask_others, NotServed()), query.activity);
@@ -190,8 +194,8 @@ void Monitor::EndSurvey(const Query& query, const raft::Members& members,
   MeasureHistoryShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
 }
 
-// Measures the fraction of the data that old revisions take up. It scans all keys, because a sample
-// could miss large live values and lead the operator to a useless compaction.
+// Measures the fraction of the data that old revisions take up. It scans all keys, because sampling
+// could miss large live values and so overstate how much a compaction would free.
 void Monitor::MeasureHistoryShare(std::function<void()> then) {
   const View view = parts_.store->Latest();
   const uint64_t data = parts_.store->data_bytes();
@@ -200,6 +204,7 @@ void Monitor::MeasureHistoryShare(std::function<void()> then) {
       view.revision() == history_share_.revision && data == share_data_bytes_;
   if (is_up_to_date || began < next_measurement_) return then();
   next_measurement_ = absl::InfiniteDuration();  // Blocks other measurements until this one ends.
+  // Call `then` only once: when the scan ends or the timeout expires, whichever comes first.
   const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
     if (*waiting) std::exchange(*waiting, nullptr)();
   };
@@ -216,6 +221,7 @@ void Monitor::MeasureHistoryShare(std::function<void()> then) {
         once();
       });
   reader_->Post([this, view, measured]() mutable {
+    // With() returns false once Stop has closed the handle, which cancels the scan.
     const auto running = [this] { return handle_->With([](Loop&) {}); };
     measured(LiveBytes(view.WithCancel(running), parts_.store->mvcc()->lease_count()));
   });
@@ -231,8 +237,8 @@ void Monitor::DiagnoseAndAnswer(const raft::Members& members,
            .in_progress()) {
     return AnswerStatus(std::move(cluster), /*confirmed=*/false);
   }
-  // Do a linearizable read first. Otherwise a lagging member could promise a rollback after the
-  // cluster version has been raised.
+  // An upgrade is in progress, so confirm the cluster version with a linearizable read. Otherwise a
+  // lagging member could report that a rollback is possible after the version has been raised.
   auto answer = [this, cluster = std::move(cluster)](const ReadResult& read) mutable {
     AnswerStatus(std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
   };
@@ -327,7 +333,7 @@ MemberStatus Monitor::OwnStatus() const {
   status.set_data_bytes(parts_.store->data_bytes());
   const std::shared_ptr<const MaintenanceState> maintenance = parts_.store->maintenance();
   for (const RaisedAlarm& raised : maintenance->alarms()) {
-    // Unknown alarms have no effect.
+    // Skip alarm types that this release doesn't know, because they have no effect.
     if (!etcdserverpb::AlarmType_IsValid(raised.type())) continue;
     kvd::v1::Alarm& alarm = *status.add_alarms();
     alarm.set_type(etcdserverpb::AlarmType_Name(raised.type()));
@@ -347,7 +353,8 @@ MemberStatus Monitor::OwnStatus() const {
 }
 
 void Monitor::RecordLoad() {
-  constexpr absl::Duration kClockMargin = absl::Milliseconds(20);  // A margin for the coarse clock.
+  // Wake up a little late, because `now` comes from a coarse clock that lags by a few milliseconds.
+  constexpr absl::Duration kClockMargin = absl::Milliseconds(20);
   const absl::Time now = parts_.now();
   load_recorder_.Add(
       {parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});

@@ -52,6 +52,7 @@ class Monitor final : public ClusterMonitor {
 
  private:
   using Report = kvd::internal::Report;
+  // One kind of query (status or activity), with its waiting clients and its last answer.
   struct Query {
     bool activity = false;
     // The clients that wait for the running survey.
@@ -73,19 +74,21 @@ class Monitor final : public ClusterMonitor {
   void BeginSurvey(Query& query);
   void AskOthers(Query* query, const absl::StatusOr<std::string>& own_report);
   void EndSurvey(const Query& query, const raft::Members& members, const PeerAnswers& answers);
-  // Updates `history_share_`. Calls `then` when that is done, or after kHistoryShareTimeout at the
-  // latest.
+  // Measures how much of the data is MVCC history, and stores that in `history_share_`. Calls
+  // `then` when done, or after kHistoryShareTimeout at the latest.
   void MeasureHistoryShare(std::function<void()> then);
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
   void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
   void AnswerCallers(Query& query) const;
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
+  // Answers `caller` with this member's own report.
   void ReportTo(PeerCompletion caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;
   void RecordLoad();
   void PollEvents();
   bool FindEvents();  // Returns whether there is a new event.
-  // Exchanges events with all other members. Holds `pending` until all calls have ended.
+  // Exchanges events with all other members. Keeps a reference to `pending` until all RPCs have
+  // ended, so the caller can wait for its destruction.
   void ShareEvents(const std::shared_ptr<void>& pending = nullptr);
   void ServeEvents(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 
@@ -95,7 +98,7 @@ class Monitor final : public ClusterMonitor {
   LoadRecorder load_recorder_;
   HistoryShare history_share_;
   uint64_t share_data_bytes_ = 0;    // The size of the data when `history_share_` was measured.
-  absl::Duration next_measurement_;  // No measurement begins before this uptime.
+  absl::Duration next_measurement_;  // The earliest uptime to measure `history_share_` again.
   Query status_;
   Query activity_{.activity = true};
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();

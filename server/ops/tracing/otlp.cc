@@ -26,7 +26,8 @@ void ForEachPhase(const api::SampledRequest& request, const auto& visit) {
                                  {"apply", request.phases.apply_ms},
                                  {"followers", request.phases.followers_ms},
                                  {"log", request.phases.log_ms}}) {
-    // Clamp the phase to the request, because phases that the leader measured can exceed the total.
+    // Keep the phase within the request's span. Some phases were timed on the leader, so their sum
+    // can exceed the duration that this member measured.
     const absl::Time from = std::clamp(end - absl::Milliseconds(ms), start, end);
     if (from < end) {
       visit(name, from, end);
@@ -50,7 +51,7 @@ otlp::KeyValue::Value& AddAttribute(auto& owner, const char* name) {
 
 void AddText(auto& owner, const char* name, const std::string& text) {
   if (text.empty()) return;
-  // A collector may reject the whole batch if one string is not valid UTF-8.
+  // Send invalid UTF-8 as bytes, because such a string may make a collector reject the whole batch.
   if (Utf8Bytes(text) < text.size()) return AddAttribute(owner, name).set_bytes_value(text);
   AddAttribute(owner, name).set_string_value(text);
 }
@@ -77,6 +78,7 @@ void Describe(const api::SampledRequest& request, otlp::Span& span) {
 }
 
 void AddSpans(const api::SampledRequest& request, std::mt19937_64& ids, otlp::ScopeSpans& spans) {
+  // If the client sent no trace context, start a new trace with a random ID.
   const api::TraceParent parent =
       request.parent.valid() ? request.parent : api::TraceParent{ids(), ids()};
   const std::string trace = IdBytes(parent.trace_high) + IdBytes(parent.trace_low);

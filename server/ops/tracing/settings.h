@@ -1,4 +1,4 @@
-// --enable-distributed-tracing and its flags.
+// The settings from --enable-distributed-tracing and the --distributed-tracing-* flags.
 #pragma once
 
 #include <cstdint>
@@ -14,9 +14,12 @@ inline constexpr uint32_t kSampleAll = 1'000'000;
 struct Settings {
   bool enabled = false;
   std::optional<Url> collector = Url{"localhost", 4317};  // Unset if the address is unusable.
-  std::string service_name;                               // LoadConfig fills in both defaults.
+  // LoadConfig supplies the defaults for `service_name` and `instance_id`.
+  std::string service_name;
   std::string instance_id;
-  uint32_t sampling_rate = 0;  // Sampled requests per million, among those without a parent.
+  // How many requests per million to trace. It applies only to requests without a trace context;
+  // for the others, the client decides.
+  uint32_t sampling_rate = 0;
 };
 
 }  // namespace kv::tracing

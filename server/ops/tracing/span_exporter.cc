@@ -14,9 +14,11 @@ namespace kv::tracing {
 namespace {
 
 constexpr std::string_view kExport = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-// The spans of a request take less than 2 KiB, so a batch fits gRPC's usual limit of 4 MiB.
+// The most requests in one batch. Each request's spans take less than 2 KiB, so a batch fits gRPC's
+// usual limit of 4 MiB.
 constexpr size_t kQueueMax = 2048;
-constexpr size_t kEarlyExportSize = 512;  // A batch of this size is exported before the next tick.
+// Once this many requests are queued, they are exported without waiting for the next tick.
+constexpr size_t kEarlyExportSize = 512;
 constexpr absl::Duration kExportTickInterval = absl::Seconds(1);
 constexpr absl::Duration kTimeout = absl::Seconds(5);
 
@@ -36,9 +38,9 @@ SpanExporter::~SpanExporter() {
 bool SpanExporter::Sample(const api::TraceParent& parent) {
   if (parent.valid()) return parent.sampled;
   if (settings_.sampling_rate == 0) return false;
-  // Draw from multiples of the golden ratio, because Runtime::Random would cost a system call. They
-  // spread evenly, whereas taking every Nth request could always hit the same step of a client's
-  // loop.
+  // Use multiples of the golden ratio as cheap pseudo-random numbers, because Runtime::Random costs
+  // a system call. Simply taking every Nth request would be biased if a client repeats a fixed
+  // sequence of requests.
   const uint64_t draw = draw_.fetch_add(0x9e3779b97f4a7c15, std::memory_order_relaxed);
   return draw / (UINT64_MAX / kSampleAll + 1) < settings_.sampling_rate;
 }
@@ -88,12 +90,14 @@ void SpanExporter::Export(size_t requests_min) {
 
 void SpanExporter::OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe) {
   if (!pipe.ok()) return Finish(CountSpans(batch_), Message(pipe.status()));
-  // The connection need not own its handler, because the destructor stops the loop first.
+  // This shared_ptr doesn't own `this`. That is safe because  SpanExporter stops the loop on which
+  // the connection calls its handler.
   const std::shared_ptr<Handler> handler(static_cast<Handler*>(this), [](Handler*) {});
   connection_ = std::make_shared<Connection>(
       parts_.runtime, *std::move(pipe), kExport, Connection::Limits{.message_bytes = 64 << 10},
       handler, settings_.collector->is_unix() ? "localhost" : settings_.collector->HostPort());
   connection_->Send(EncodeSpans(batch_, settings_, parts_.runtime->Random()));
+  // Close only the sending side, then wait for the response.
   connection_->Close(absl::OkStatus());
   connection_->ReadOn(handle_);
 }
@@ -107,7 +111,7 @@ void SpanExporter::OnEnd(const absl::Status& why) {
   } else if (parts_.runtime->Uptime() >= deadline_) {
     Finish(span_count, "no response within " + absl::FormatDuration(kTimeout));
   } else if (why.ok() || kNotHttp2Tag.IsOn(why)) {
-    // Don't pass on GrpcStream's error text, which assumes that the other end is a peer port.
+    // Use our own message, because the one in `why` assumes that the other end is a kvd member.
     Finish(span_count, "the response is not OTLP over gRPC");
   } else {
     Finish(span_count, why.ToString());

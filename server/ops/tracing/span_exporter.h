@@ -26,7 +26,7 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
     Runtime* runtime = nullptr;
     api::Metrics* metrics = nullptr;
     std::unique_ptr<Transport> transport;
-    std::function<absl::Time()> now;  // The wall clock. It must resolve microseconds.
+    std::function<absl::Time()> now;  // The wall clock, with microsecond resolution or better.
   };
   SpanExporter(Parts parts, Settings settings);  // `settings.collector` must be set.
   ~SpanExporter() override;
@@ -52,7 +52,7 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
   std::vector<api::SampledRequest> queue_ ABSL_GUARDED_BY(mutex_);
 
   // Only the loop uses the next seven fields.
-  std::vector<api::SampledRequest> batch_;  // Empty between exports.
+  std::vector<api::SampledRequest> batch_;  // The requests being exported, if any.
   absl::Duration deadline_;
   std::shared_ptr<Connection> connection_;
   std::optional<std::string> response_;

@@ -2,7 +2,7 @@
 //
 // Exit status: 0 after SIGTERM or SIGINT, or if the member was removed from its cluster; 1 if it
 // cannot start or continue; 2 if the settings are wrong, if kvd cannot use the data on the disk, or
-// if root starts kvd on another user's data. With 2, no data has changed.
+// if root starts kvd on another user's data. Status 2 guarantees that no data was changed.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <netdb.h>
@@ -104,10 +104,10 @@ class SettingsFiles {
     existed_.try_emplace(path, exists);
     return exists;
   }
-  // Returns an error if a transient disk error may have made Exists return false wrongly. kvd must
-  // not start then, because it could choose an empty directory.
+  // Returns an error if a transient disk error may have made Exists miss a file. kvd must not start
+  // in that case, because it could overlook its data and use an empty directory instead.
   const absl::Status& error() const { return error_; }
-  // Whether Exists would still return its first result for every path.
+  // Whether no path passed to Exists has appeared or disappeared since it was first checked.
   bool ExistenceUnchanged() const {
     return std::ranges::all_of(existed_, [](const auto& entry) {
       return (access(entry.first.c_str(), F_OK) == 0) == entry.second;
@@ -188,7 +188,8 @@ absl::StatusOr<kv::CommandLine> Configure(const kv::ConfigSources& sources) {
   return line;
 }
 
-// Blocks the signals in all threads, so that the main thread can read them from the descriptor.
+// Blocks SIGTERM, SIGINT and SIGHUP, and returns a signalfd from which the main thread reads them.
+// Threads that start later inherit the mask.
 int OpenSignals() {
   signal(SIGPIPE, SIG_IGN);
   signal(SIGXFSZ, SIG_IGN);  // A write beyond `ulimit -f` then fails with an error.
@@ -201,12 +202,13 @@ int OpenSignals() {
   return signalfd(-1, &set, SFD_CLOEXEC);
 }
 
-// Reads a pending signal. Before consuming a stop signal, it disables self-restarts (which
-// re-execute the process), because a restart would lose that signal.
+// Reads a pending signal. kvd sometimes restarts by re-executing itself, which would lose a stop
+// signal that was already read, so such restarts are disabled before one is read.
 uint32_t TakeSignal(int signals, int exit_status) {
   sigset_t pending;
   sigpending(&pending);
-  // A pending SIGHUP is read first, because it has the lowest number. Any other is a stop signal.
+  // If SIGHUP is pending, the read returns it, because it has the lowest number. Otherwise the read
+  // returns SIGINT or SIGTERM.
   if (sigismember(&pending, SIGHUP) == 0) kv::ExitInsteadOfRestarting(exit_status);
   signalfd_siginfo info{};
   (void)!read(signals, &info, sizeof info);
@@ -238,7 +240,8 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
   last_error = error;
 }
 
-// Returns the sources of a periodic reload, which reads no file but `runtime_file`.
+// Returns the sources for a periodic reload, which rereads only `runtime_file` and uses the cached
+// contents of all other files.
 kv::ConfigSources PeriodicReloadSources(const std::string& runtime_file, kv::ConfigSources sources,
                                         SettingsFiles& files) {
   sources.read_file = [runtime_file, &files](const std::string& path) {
@@ -265,6 +268,8 @@ int DryRun(kv::Config config) {
   config.node.member.now = absl::Now;
   const kv::DiskFacts facts =
       kv::Inspect(kv::WatchedDisk(), config.node.member, config.node.storage, config.node.force);
+  // A real start retries for a while before it believes a disk error. Predict the outcome by
+  // treating a transient error as brand new, and any other error as having lasted forever.
   const bool is_transient = kv::IsTransientDiskError(facts.voting_error());
   const kv::StartPlan plan = DecideStart(
       facts, config.node, is_transient ? absl::ZeroDuration() : absl::InfiniteDuration());
@@ -275,8 +280,9 @@ int DryRun(kv::Config config) {
   return plan.acts() ? 0 : plan.exit_status;
 }
 
-// Fails if root would follow another user's symlink, or create files that the data's owner cannot
-// open. A member whose identity file belongs to root may always start.
+// Protects against running kvd as root on another user's data. Fails if root would follow that
+// user's symlink, or create files that the user cannot open. If the identity file exists and
+// belongs to root, the check always passes.
 absl::Status CheckRootMayUseData(const kv::Config& config) {
   const std::string& data_dir = config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
   struct stat info{};
@@ -290,8 +296,8 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   }
   const bool exists = has_identity || stat(data_dir.c_str(), &info) == 0;
   if (geteuid() != 0 || !exists || info.st_uid == 0) return absl::OkStatus();
-  // Allow it when kvd runs as etcd, because etcd's image and Kubespray's service both run as root
-  // on volumes of any owner.
+  // Make an exception if the binary was invoked as `etcd`, because etcd's image and Kubespray's
+  // service both run as root on volumes of any owner.
   if (config.as_etcd) return absl::OkStatus();
   return kv::PermanentStartupError(fmt::format(
       "the data in {0} belongs to user {1}, who could not open the files that kvd "
@@ -299,8 +305,9 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
       data_dir, kv::UserName(info.st_uid), kv::ShellQuoted(data_dir + "/")));
 }
 
-// Sets an alarm that exits after a timeout, and returns `exit_status`. All data is durable by
-// now, but destructors join threads, and a backup thread may hang in a network file system.
+// Returns `exit_status`, after setting an alarm that ends the process if the rest of the shutdown
+// hangs. All data is durable by now, but destructors still join threads, and a backup thread may be
+// stuck on a network file system.
 int LimitExitTime(int exit_status) {
   constexpr unsigned kExitTimeoutSeconds = 10;
   static volatile sig_atomic_t status = 0;
@@ -321,6 +328,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
   absl::Status opened = kv::OpenProcessLog(config.logging);
   if (opened.ok()) opened = kv::OpenAuditFile(config.logging, config.services.audit);
   if (!opened.ok()) return ReportConfigError(opened);
+  // notifier(event) returns a callback that sends `event` to the poll loop below.
   const auto notifier = [events](uint64_t event) {
     return [events, event] { (void)!write(events, &event, sizeof event); };
   };
@@ -355,6 +363,8 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
       const auto now = std::chrono::steady_clock::now();
       if (last_signal_time && now - *last_signal_time < kSignalDebounce) continue;
       last_signal_time = now;
+      // A signal during shutdown first cuts short the server's wait. If the server is not waiting,
+      // the signal ends the process at once.
       if (stopping && !server.SkipWaits()) {
         spdlog::warn("second signal: exiting at once; all acknowledged writes are durable");
         kv::FlushProcessLog();
@@ -404,8 +414,8 @@ int main(int argc, char** argv) {
   }
   if (!line->dry_run) {
     kv::PinDataDirectory(line->config);
-    // Start over if files appeared or vanished since Configure, which may have seen another
-    // directory.
+    // The data directory may have been swapped between Configure and PinDataDirectory. If files
+    // have appeared or vanished since Configure looked for them, start over.
     if (!files.ExistenceUnchanged())
       kv::RestartProcess("the data directory changed during startup; kvd restarts",
                          /*disk_full=*/false);
@@ -414,7 +424,8 @@ int main(int argc, char** argv) {
     return ReportConfigError(owned);
   }
   if (line->dry_run) return DryRun(std::move(line->config));
-  // Other users of the machine must not read the data. Audits of etcd expect the mode 0700.
+  // Keep other users from reading the data. In an etcd-style data directory, exclude the group too,
+  // because security audits of etcd expect mode 0700.
   umask(umask(0) | S_IRWXO | (line->config.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();
   files.StopWaiting();

@@ -15,7 +15,8 @@
 namespace kv {
 namespace {
 
-// The status of this process, with details that other processes do not receive.
+// Returns this process's status for the Admin service, including details that it doesn't send to
+// its peers.
 kvd::v1::NodeStatusResponse OwnNodeStatus(const Node& node,
                                           const cluster::NodeStatus& node_status) {
   kvd::v1::NodeStatusResponse response = cluster::ToApi(node_status);
@@ -50,8 +51,8 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
   if (config.node.member.discovery) {
     settings.set_join(cluster::ListText(config.node.member.discovery->join_list));
   } else if (!config.node.bootstrap.cluster_exists && !config.as_etcd) {
-    // Don't report the list when kvd runs as etcd, because a deployment tool then owns the flags.
-    // For example, kubeadm's first node always lists only itself.
+    // Don't report --initial-cluster when the binary is invoked as `etcd`. A deployment tool then
+    // manages the flags, and the lists may differ: kubeadm's first node lists only itself.
     settings.set_initial_cluster(cluster::ListText(config.node.member.initial_cluster));
   }
   const api::AutoCompaction& compaction = config.services.auto_compaction;
@@ -129,6 +130,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       *response.mutable_deployment() = deployment;
       caller.Answer(std::move(response));
     };
+    // Spend at most half of the call's timeout on reading the backup.
     node->GatherFacts(std::min(BackupSurvey::kTimeout, call.timeout / 2), std::move(answer));
   };
   handlers.forget = [node](uint64_t cluster_id, api::Done<kvd::v1::ForgetClusterResponse> done) {

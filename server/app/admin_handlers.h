@@ -8,8 +8,8 @@
 namespace kv {
 
 kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Thread-safe.
-// Lists what the node is waiting for. If the list isn't empty, any disk corruption is added as the
-// last entry. Thread-safe.
+// Lists what the node is waiting for. If it is waiting and its disk is corrupt, the last entry
+// describes the corruption. Thread-safe.
 std::vector<std::string> WaitReasons(const Node& node);
 
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered

@@ -21,7 +21,8 @@ constexpr char kPasswordEntry[] = "password";
 constexpr char kKeySetPath[] = "/openid/v1/jwks";
 constexpr char kSavedKeysFile[] = "service-account-keys";
 constexpr absl::Duration kPasswordPollInterval = absl::Seconds(5);
-// Rate limit for FetchKeys, because anybody can trigger a fetch with an unknown signing key.
+// The minimum time between fetches of the ServiceAccount keys. It is a rate limit, because anybody
+// can trigger a fetch by sending a token with an unknown signing key.
 constexpr absl::Duration kKeysPollInterval = absl::Seconds(2);
 constexpr absl::Duration kKeysMaxAge = absl::Minutes(5);
 
@@ -46,10 +47,12 @@ void AuthLoader::ReadPassword() {
   platform_->root_secret->Read([this](const auto& read) { OnPassword(read); });
 }
 
-// Copies the Secret's password to the local file. If the Secret is empty, fills it first.
+// Copies the root password from the Kubernetes Secret to the local file. If the Secret is empty,
+// first stores the local password in it, or a random one if there is none.
 void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
   absl::Status result = content.status();
-  if (absl::IsAborted(result)) return ReadPassword();  // Another member wrote the Secret first.
+  // Our write lost a race with another member's, so read the password that it stored.
+  if (absl::IsAborted(result)) return ReadPassword();
   if (result.ok()) {
     const std::string& path = settings_->root_password_file;
     const std::string local_password = tls::ReadKeyFile(path).value_or(tls::File()).content;
@@ -70,7 +73,8 @@ void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
   platform_->worker.loop().PostAfter(kPasswordPollInterval, [this] { ReadPassword(); });
 }
 
-// Reads the file on the caller's thread, because the worker may be waiting for the API server.
+// The saved keys are read on the caller's thread, because the worker thread may be blocked on the
+// API server.
 void AuthLoader::OnDiskLocked(const std::string& data_dir) {
   if (service_accounts_ == nullptr) return;
   const std::string path = fmt::format("{}/{}", data_dir, kSavedKeysFile);
@@ -89,6 +93,8 @@ absl::Status AuthLoader::LoadKeys(const std::string& path) {
   return service_accounts_->SetKeys(KeySource::kSaved, key_set, own_token);
 }
 
+// Runs periodically. Fetches the keys if they are old, if the last fetch failed, or if a token was
+// signed with an unknown key.
 void AuthLoader::FetchKeys() {
   const auto save_and_poll_again = [this] {
     SaveKeysAndWarn();
@@ -117,7 +123,7 @@ absl::Status AuthLoader::SaveKeys() {
   if (keys_path_.empty() || fetched_keys_ == saved_keys_) return absl::OkStatus();
   if (auth::ReadSecretFile(keys_path_).value_or("") != fetched_keys_) {
     if (absl::Status written = tls::WriteKeyFile({keys_path_, fetched_keys_}); !written.ok()) {
-      // Delete the old file, because it may hold a revoked key. This works even on a full disk.
+      // Delete the old file, because it may hold a revoked key. Deleting works even on a full disk.
       saved_keys_.clear();
       RemoveFile(WatchedDisk(), keys_path_).IgnoreError();
       return written;
@@ -134,7 +140,8 @@ void AuthLoader::SaveKeysAndWarn() {
         "cannot save the ServiceAccount keys, so a restart will need the Kubernetes API server: {}",
         Message(saved)));
   }
-  if (!keys_result_.ok() && !keys_path_.empty()) {  // Wait until the saved keys are loaded.
+  // Don't warn before OnDiskLocked has loaded the saved keys, because the text depends on them.
+  if (!keys_result_.ok() && !keys_path_.empty()) {
     current_warnings.push_back(fmt::format(
         "cannot fetch the ServiceAccount keys ({}) from the Kubernetes API server: {}; until that "
         "works, {}",

@@ -3,10 +3,11 @@
 //
 //   <data>/service-account-keys    the API server's last key set
 //
-// This file lets a member restart while the API server is down. The keys are public, but anyone who
-// can replace them can authenticate as any ServiceAccount. They are therefore kept out of
-// ConfigMaps, snapshots and backups; whoever can write to the volume controls the member anyway.
-// Each successful fetch replaces the whole set, so a revoked key cannot return after a restart.
+// The saved keys let a member restart while the API server is down. They are public, but anyone who
+// can replace them can authenticate as any ServiceAccount. They are therefore stored only on the
+// member's volume (whoever can write there controls the member anyway), and never in ConfigMaps,
+// snapshots or backups. Each successful fetch replaces the whole set, so a revoked key cannot
+// return after a restart.
 #pragma once
 
 #include <memory>
@@ -60,7 +61,7 @@ class AuthLoader {
   absl::Duration last_fetch_time_ = -absl::InfiniteDuration();
   std::string keys_path_;     // Empty until the data directory is locked.
   std::string fetched_keys_;  // The last key set that this process has fetched, if any.
-  std::string saved_keys_;    // The last key set that this process has found or put in the file.
+  std::string saved_keys_;    // The key set that the file is known to contain, if any.
 
   mutable Mutex mutex_;
   std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);

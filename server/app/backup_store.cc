@@ -32,14 +32,15 @@
 namespace kv {
 namespace {
 
-// The verifier's argv is: kVerifierName, URL, key file, cluster id, directory, and the result of
-// IdentifyFolder.
+// The verifier is the child process that test-restores the backup. Its argv is: kVerifierName, the
+// backup URL, the key file, the cluster ID, a scratch directory, and the result of IdentifyFolder.
 constexpr char kVerifierName[] = "kvd-verify";
 constexpr int kVerifierArguments = 6;
 // Nice 10 gives about 10% of the normal CPU share. With less, the verifier could starve.
 constexpr int kVerifierNice = 10;
 constexpr int kExitCorrupt = 3;
-// The file descriptor through which the verifier inherits the pinned data directory.
+// The verifier inherits the member's open data directory as this file descriptor, so it writes
+// there even if something else is mounted at that path (see PinnedDirectory).
 constexpr int kVerifierDirectory = STDERR_FILENO + 1;
 
 // Returns how many more bytes kvd can write before it reaches SpaceGuard's limit, where the used
@@ -56,7 +57,8 @@ absl::StatusOr<backup::Planner> OpenPlanner(ObjectStore* store, const std::strin
   return backup::Planner::Open(repository);
 }
 
-// Returns a text that identifies the directory of a file:// URL. It is empty for other URLs.
+// Returns the device and inode of the directory that a file:// URL names, or "" for other URLs and
+// missing directories.
 std::string IdentifyFolder(const std::string& url) {
   struct stat about{};
   if (!url.starts_with("file://") || stat(url.substr(std::strlen("file://")).c_str(), &about) != 0)
@@ -69,10 +71,11 @@ absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(
       backup::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
-  // Ignore the problems that Inspect lists: the member reports them, and they may be forgeries.
+  // Inspect excludes unusable objects from the restore. Ignore its list of them, because the member
+  // reports them itself, and they may be forged objects that never belonged to the backup.
   RETURN_IF_ERROR(planner.Inspect().status());
-  // Check that this is the directory that the member saw. One check is enough, because a store that
-  // has read objects detects any later replacement.
+  // Check that a file:// URL still names the directory that the member saw. One check is enough:
+  // now that the store has read objects, it notices by itself if the directory is replaced.
   if (IdentifyFolder(argv[1]) != argv[5])
     return Unavailable("{} now names another directory", argv[1]);
   const backup::ReplayOptions options{
@@ -96,8 +99,8 @@ int ReportVerification(const absl::Status& status) {
 // `directory` as kVerifierDirectory. Returns its pid.
 absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor errors,
                                 const Descriptor& directory) {
-  // AT_BASE is 0 if kvd was started through the tar archive's dynamic loader (packaging/run). Then
-  // /proc/self/exe is that loader, so pass it the path of kvd.
+  // The release tarball starts kvd by running its bundled dynamic loader (packaging/run), which
+  // makes AT_BASE 0. /proc/self/exe is then that loader, so pass it the path of kvd.
   if (getauxval(AT_BASE) == 0) {
     // NOLINTNEXTLINE(performance-no-int-to-ptr): getauxval returns addresses as numbers.
     const auto* program = reinterpret_cast<const char*>(getauxval(AT_EXECFN));
@@ -118,17 +121,20 @@ absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor error
   return child;
 }
 
+// Runs the verifier with the scratch directory `directory`, and waits for its result. Kills it as
+// soon as `wanted` returns false.
 absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint64_t cluster_id,
                            const std::string& directory, const std::function<bool()>& wanted) {
   constexpr int kPollMilliseconds = 200;
-  // Run an empty listing first, which fails if the backup directory has been replaced. The child
-  // must not write to a directory that the member's own store would reject.
+  // This listing only checks that the backup directory hasn't been replaced. The child must not
+  // write to a directory that the member's own store would reject.
   const std::string folder = IdentifyFolder(config.url);
   if (!folder.empty())
     RETURN_IF_ERROR(store->List("", "", [](std::string_view, uint64_t) { return false; }));
   const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(directory);
   if (!pinned || pinned->directory == nullptr)
     return Unavailable("cannot create {}: its parent or /proc is missing", directory);
+  // The path of `directory` as the child sees it, through the descriptor that it inherits.
   const std::string inherited =
       DescriptorPath(kVerifierDirectory) +
       pinned->path.substr(DescriptorPath(pinned->directory->get()).size());
@@ -173,12 +179,13 @@ void BackupStore::AddTo(NodeConfig& node) {
   if (node.restore.from.empty() || IsObjectStoreUrl(node.restore.from)) {
     options.restore = std::bind_front(&BackupStore::Restore, this);
   }
-  options.now = absl::Now;  // Snapshot files need timestamps even without a backup.
+  // Snapshot files are timestamped, so the clock is needed even if continuous backup is off.
+  options.now = absl::Now;
   if (!config_.backup.url.empty()) {
     // value() cannot fail, because LoadConfig has checked the URL.
     store_ = OpenObjectStore(config_.backup.url, ProcessEnvironment(), &cancelled_).value();
     options.store = store_.get();
-    std::error_code ignored;  // An empty path stays empty.
+    std::error_code ignored;  // Without a key file, absolute() fails and returns "", as intended.
     options.key_file = std::filesystem::absolute(config_.backup.key_file, ignored);
     options.read_keys =
         std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
@@ -198,6 +205,8 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
   const uint64_t id = uses_backup_url ? restore.cluster_id : config_.backup.restore_cluster_id;
   ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessEnvironment(), &cancelled_));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));
+  // Start the revisions above those of every cluster in the store. An unreadable cluster is an
+  // error, or only a warning if the operator has chosen a --restore-bump-revision.
   if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {
     if (restore.bump == kRevisionBump) {
       return MakeStatus(
@@ -224,7 +233,8 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
 std::optional<int> RunIfVerification(int argc, char** argv) {
   if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-  // PDEATHSIG doesn't fire if the member has already died, so also exit if stderr has no reader.
+  // PDEATHSIG doesn't fire if the member has already died. In that case nobody reads the stderr
+  // pipe, which poll reports as an error.
   if (pollfd errors{STDERR_FILENO, 0, 0}; poll(&errors, 1, 0) > 0) return 1;
   prctl(PR_SET_NAME, kVerifierName);
   // Protect the member: lower the verifier's priority, and make it the OOM killer's first victim.

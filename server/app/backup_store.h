@@ -28,7 +28,8 @@ class BackupStore {
   std::unique_ptr<ObjectStore> store_;
 };
 
-// If this process was started as a verification, runs it and returns the exit status.
+// If this process is the child that verifies a backup, runs the verification and returns the exit
+// status. Otherwise returns nullopt.
 std::optional<int> RunIfVerification(int argc, char** argv);
 
 }  // namespace kv

@@ -14,8 +14,9 @@ namespace kv {
 
 class CpuMeter {
  public:
-  // Call once a second from a sequence, because it reads files. Since a process can be moved, the
-  // cgroup is looked up again on every call, or on every fifth call if there is no CPU limit.
+  // Takes a sample. Call it once a second, from a loop that may block on reading files. The process
+  // can be moved to another cgroup, so its cgroup is looked up on every call, or on every fifth
+  // call while there is no CPU limit.
   void Measure(absl::Duration now) {
     Sample next{now, std::clock(), {}};
     const bool lookup_is_due = calls_ % 5 == 0;
@@ -26,9 +27,10 @@ class CpuMeter {
     const double elapsed_us = absl::ToDoubleMicroseconds(now - last->time);
     MutexLock lock(mutex_);
     load_ = {.use = static_cast<double>(next.used_us - last->used_us) / elapsed_us};
+    // Throttling can only be computed if both samples have the counter and it was not reset.
     if (!last->group.throttled_us || next.group.throttled_us < last->group.throttled_us) return;
-    // The kernel doesn't report the exact throttled time. Both of its counters are upper bounds, so
-    // use the smaller one.
+    // The kernel reports the throttled time summed over all cores, and the number of periods with
+    // any throttling. Both overestimate the wall-clock time, so use the smaller one.
     const uint64_t throttled_delta_us =
         std::min(*next.group.throttled_us - *last->group.throttled_us,
                  next.group.throttled_periods_us - last->group.throttled_periods_us);

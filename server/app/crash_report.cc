@@ -26,7 +26,7 @@ namespace kv {
 namespace {
 
 constexpr std::array kCrashSignals = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP, SIGSYS};
-constexpr int kFramesMax = 64;        // This many frames fit into one line.
+constexpr int kFramesMax = 64;        // This many stack frames fit into one log line.
 constexpr size_t kHandlerFrames = 2;  // Skips OnCrash and the signal trampoline.
 constexpr int kFullPipeWaitMs = 200;
 constexpr unsigned kReportSecondsMax = 3;
@@ -77,8 +77,9 @@ class CrashLine {
       if (name == "stderr" || name == "stdout") {
         WriteTo(name == "stderr" ? STDERR_FILENO : STDOUT_FILENO);
       } else {
-        // As root, do not follow symlinks, because the directory's owner could redirect the write.
-        // OwnedPath cannot be used here, because it allocates memory.
+        // As root, neither create the file nor follow a symlink, because the directory's owner
+        // could redirect the write. Paths under /dev are trusted. OwnedPath, the usual protection,
+        // cannot be used here because it allocates memory.
         const int access = geteuid() == 0 && !name.starts_with("/dev/") ? O_NOFOLLOW : O_CREAT;
         const int file =
             open(name.c_str(), O_WRONLY | O_APPEND | access | O_NONBLOCK | O_NOCTTY, 0666);
@@ -99,6 +100,7 @@ class CrashLine {
   size_t size_ = 0;
 };
 
+// Terminates the process by raising the crash signal again with its default action.
 [[noreturn]] void EndByCrashSignal() {
   signal(crash_signal, SIG_DFL);
   sigset_t set;
@@ -106,13 +108,15 @@ class CrashLine {
   sigaddset(&set, crash_signal);
   pthread_sigmask(SIG_UNBLOCK, &set, nullptr);
   raise(crash_signal);
-  _exit(128 + crash_signal);  // Reached as PID 1 of a container, which ignores the signal.
+  // Only reached by PID 1 of a container, for which the kernel ignores the raised signal.
+  _exit(128 + crash_signal);
 }
 
 void OnCrash(int number, siginfo_t* info, void*) {
   if (int none = 0; !crash_signal.compare_exchange_strong(none, number)) {
-    for (;;) pause();  // Another thread has crashed first, and ends the process.
+    for (;;) pause();  // Another thread crashed first and will end the process.
   }
+  // End the process after a timeout, in case writing the report hangs.
   struct sigaction timeout{};
   timeout.sa_handler = [](int) { EndByCrashSignal(); };
   sigaction(SIGALRM, &timeout, nullptr);
@@ -125,6 +129,7 @@ void OnCrash(int number, siginfo_t* info, void*) {
   summary.Append("kvd has crashed: signal=SIG{} version={} commit={} architecture={} thread={}; ",
                  sigabbrev_np(number), api::kKvdVersion, api::kCommit, api::kArchitecture,
                  thread.data());
+  // An si_code of 0 or less means that the signal came from kill() or a similar call.
   if (info->si_code <= 0 && info->si_pid != getpid())
     summary.Append("another process has sent the signal; ");
   summary.Append("see 'A member crashes' in docs/repair.md");
@@ -135,7 +140,8 @@ void OnCrash(int number, siginfo_t* info, void*) {
   CrashLine stack;
   stack.Append("stack of the crash:");
   for (size_t i = kHandlerFrames; i < count; ++i) {
-    // Later frames are return addresses. Subtract 1, so that they point into the call instruction.
+    // The first frame is the instruction that crashed, and the others are return addresses.
+    // Subtract 1 from those, so that they point into the call instruction.
     stack.AppendFrame(static_cast<char*>(frames[i]) - (i > kHandlerFrames ? 1 : 0));
   }
   stack.Write();
@@ -147,7 +153,8 @@ void OnCrash(int number, siginfo_t* info, void*) {
 void ReportCrashes(std::vector<std::string> outputs, bool json) {
   delete std::exchange(crash_log, new CrashLog{std::move(outputs), json});
   void* frame = nullptr;
-  backtrace(&frame, 1);  // Warm up: backtrace loads a library, which is not signal-safe.
+  // The first call of backtrace loads a library, which is unsafe in a signal handler, so do it now.
+  backtrace(&frame, 1);
   struct sigaction action{};
   action.sa_sigaction = OnCrash;
   action.sa_flags = SA_SIGINFO | SA_ONSTACK;

@@ -12,11 +12,14 @@
 namespace kv {
 namespace {
 
+// Returns the value of --data-dir. In a directory taken over from etcd, `config.data_dir` is a
+// subdirectory of it.
 const std::string& DataDirFlag(const Config& config) {
   return config.etcd_dir.empty() ? config.data_dir : config.etcd_dir;
 }
 
-// Identifies a data directory by its lock file. The time is included because inodes are reused.
+// Identifies a data directory by its lock file's device, inode and modification time. The time is
+// needed because inode numbers are reused.
 std::string DirectoryId(const std::string& lock_file) {
   struct stat about{};
   if (stat(lock_file.c_str(), &about) != 0) return "";
@@ -72,7 +75,9 @@ std::string DirectoryWatch::DescribeWait() const {
 
 void DirectoryWatch::Check(bool serving) {
   PinnedDirectory& directory = *ThePinnedDirectory();
+  // A serving member restarts if the directory was replaced, but not if it was only emptied.
   if (!serving || directory.FindChange()) RestartIfDirectoryIsLost();
+  // The rest applies only to a process that is waiting for its data and now sees usable files.
   if (!MustAwaitData() || was_abandoned_ || !directory.HasData()) return;
   // Wait until the size stops changing, because a partial copy would look corrupt. Then restart,
   // because the configuration depends on the files.

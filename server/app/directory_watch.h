@@ -10,23 +10,24 @@
 
 namespace kv {
 
-// Pins the data directory for the rest of the process. Adds a warning to `config` if the protection
-// is incomplete.
+// Binds the data directory's path to the directory that it refers to now, for the life of the
+// process. Adds a warning to `config` if /proc is missing, which weakens this protection.
 void PinDataDirectory(Config& config);
 
 // Restarts the process if the data directory was replaced, moved or emptied. Call it before exiting
 // with an error, because the init system's restart would bootstrap in an empty directory.
 void RestartIfDirectoryIsLost();
 
-// Remembers the directory across restarts. If the member later runs on another directory, kvd won't
-// automatically return to this one. Call once the directory is locked.
+// Records which directory the member is using, so that kvd won't automatically return to it after
+// it has restarted itself onto another one. Call it once the directory is locked.
 void RememberDataDirectory(const Config& config);
 
 class DirectoryWatch {
  public:
   explicit DirectoryWatch(const Config& config);
 
-  // Explains the wait to the operator if MustAwaitData() is true.
+  // Returns a message that tells the operator why kvd is waiting. Use it if MustAwaitData() is
+  // true.
   std::string DescribeWait() const;
   // Restarts the process if the directory has changed, or if the awaited data has arrived. Call it
   // about once a second. Blocks on the disk. A `serving` member keeps running after its files were

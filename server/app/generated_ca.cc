@@ -28,7 +28,8 @@ void GeneratedCa::Tick() {
 }
 
 void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
-  if (absl::IsAborted(secret.status())) return Finish(absl::OkStatus());  // Another member won.
+  // ABORTED means that another member wrote the Secret first. The next poll reads its CA.
+  if (absl::IsAborted(secret.status())) return Finish(absl::OkStatus());
   if (!secret.ok()) return Finish(secret.status());
   kube::Secret& stored = *parts_.platform.ca_secret;
   if (!secret->data.empty()) {
@@ -36,6 +37,8 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
     return stored.Publish(kCaCertificate, ca_[kCaCertificate],
                           OnLoop(parts_.loop, std::bind_front(&GeneratedCa::Finish, this)));
   }
+  // The Secret is empty. Before creating a new CA, check whether another member may have the old
+  // one.
   if (ca_.empty() && ticks_until_new_ca_ > 0) {
     cluster::BootstrapMarkerStore* const marker = parts_.platform.marker.get();
     if (marker == nullptr) return OnMarker(cluster::BootstrapMarker());
@@ -56,8 +59,9 @@ void GeneratedCa::OnSecret(absl::StatusOr<kube::Secret::Content> secret) {
   stored.Write(*secret, OnLoop(parts_.loop, std::bind_front(&GeneratedCa::OnSecret, this)));
 }
 
-// Called when a process without the CA finds the Secret empty. If a cluster or a certificate
-// exists, other members may still have the CA, so give them time to write it back.
+// Decides when to create a new CA, after this process found the Secret empty and has no copy to
+// restore. If the bootstrap marker shows an existing cluster, or this member already has a
+// certificate, other members may still hold the old CA, so give them time to write it back.
 void GeneratedCa::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker) {
   if (!marker.ok()) return Finish(marker.status());
   if (marker->phase != cluster::BootstrapMarker::Phase::kFormed &&
@@ -69,6 +73,7 @@ void GeneratedCa::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marke
   ticks_until_new_ca_ -= ticks_until_poll_;
 }
 
+// Issues and loads a new client port certificate if the CA has changed or a renewal is due.
 absl::Status GeneratedCa::Sign(Entries ca) {
   const absl::Time now = absl::Now();
   if (ca == ca_ && now < renew_at_) return absl::OkStatus();
@@ -79,7 +84,8 @@ absl::Status GeneratedCa::Sign(Entries ca) {
   tls::CertificateRequest request{.hosts = port.hosts, .expires = now + lifetime};
   request.hosts.insert(request.hosts.end(), {"localhost", "127.0.0.1"});
   ASSIGN_OR_RETURN(const tls::PemPair made, tls::IssueCertificate(request, &signer));
-  // The file includes the CA, so that kvctl in the pod can trust it, and its expiry is reported.
+  // Append the CA certificate, so that kvctl in the pod can use this file to trust the server, and
+  // so that the reported expiry covers the CA too.
   RETURN_IF_ERROR(tls::WriteKeyFile(
       {port.settings.cert_file, made.key + made.certificate + ca[kCaCertificate]}));
   RETURN_IF_ERROR(parts_.port.Load());
@@ -88,6 +94,7 @@ absl::Status GeneratedCa::Sign(Entries ca) {
   return absl::OkStatus();
 }
 
+// Ends a poll and schedules the next one, which comes sooner while the port has no certificate.
 void GeneratedCa::Finish(const absl::Status& result) {
   const bool has_certificate = parts_.port.context() != nullptr;
   ticks_until_poll_ = has_certificate ? kTicksPerPoll : 1;

@@ -21,7 +21,7 @@ namespace kv {
 
 class GeneratedCa {
  public:
-  struct Parts {  // They must remain valid until `loop` is closed.
+  struct Parts {  // The references must remain valid until `loop` is closed.
     const Platform& platform;
     tls::Credentials& port;
     std::shared_ptr<LoopHandle> loop;

@@ -52,7 +52,7 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
   } else {
     desired = std::make_unique<kube::ReplicasFile>(runtime, discovery.desired_file);
   }
-  // The Helm chart names the port "peer".
+  // Pods are found through the SRV record of the port that the Helm chart names "peer".
   names = std::make_unique<kube::ServiceNames>(
       runtime, &worker,
       kube::ServiceNamesOptions{
@@ -78,7 +78,8 @@ void NotifySystemd(std::string_view state) {
   sockaddr_un address{};
   address.sun_family = AF_UNIX;
   const size_t length = socket.copy(address.sun_path, sizeof address.sun_path);
-  if (address.sun_path[0] == '@') address.sun_path[0] = '\0';  // An abstract socket.
+  // A leading '@' denotes Linux's abstract socket namespace, whose names start with a zero byte.
+  if (address.sun_path[0] == '@') address.sun_path[0] = '\0';
   const Descriptor sender(::socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0));
   if (sendto(sender.get(), state.data(), state.size(), MSG_NOSIGNAL,
              reinterpret_cast<const sockaddr*>(&address),

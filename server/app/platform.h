@@ -1,5 +1,5 @@
-// A member's connections to its deployment platform: the sources of the desired member count and
-// the pod names, and the store for the bootstrap marker (server/member/cluster/platform.h).
+// A member's access to Kubernetes: the desired member count, the pod names, the Secrets, and the
+// bootstrap marker, which records that the cluster exists (server/member/cluster/platform.h).
 #pragma once
 
 #include <memory>
@@ -14,9 +14,9 @@
 
 namespace kv {
 
-// Each pointer is null outside Kubernetes, or if no setting needs it.
+// Outside Kubernetes, all pointers are null. On Kubernetes, those that no setting needs are null.
 struct Platform {
-  // Sends no requests yet. `runtime` must outlive the platform.
+  // Does not contact the API server. `runtime` must outlive the platform.
   Platform(Runtime* runtime, const Config& config);
   ~Platform() { worker.Stop(); }
 

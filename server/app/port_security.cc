@@ -76,6 +76,7 @@ std::string PortSecurity::Path(std::string_view name) const {
   return fmt::format("{}/{}", config_.data_dir, name);
 }
 
+// Whether the port's credentials come from a Kubernetes Secret.
 bool PortSecurity::UsesSecretObject(const tls::Credentials& port) const {
   return (&port == peer_.get() ? platform_.peer_secret : platform_.ca_secret) != nullptr;
 }
@@ -97,7 +98,7 @@ absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
   for (tls::Credentials* port : Ports()) {
     if (!ReadsDataDirectory(*port)) continue;
     const absl::Status loaded = port->Load();
-    // Ignore a missing or corrupt file if the Secret will replace it.
+    // Ignore a missing or corrupt file if it will be recreated from a Kubernetes Secret.
     if (!UsesSecretObject(*port)) RETURN_IF_ERROR(loaded);
   }
   for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
@@ -109,6 +110,8 @@ absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
   return absl::OkStatus();
 }
 
+// Decides whether the peer port rejects plaintext. A new member does so if it has a peer secret,
+// and an existing member if its data directory has the tls-required file.
 absl::Status PortSecurity::LoadTlsRequired() {
   ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
   if (!has_data) {
@@ -221,7 +224,8 @@ void PortSecurity::ReadSecret() {
 }
 
 void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
-  if (absl::IsAborted(content.status())) return ReadSecret();  // Another member wrote it first.
+  // ABORTED means that another member wrote the Secret first, so read its keys.
+  if (absl::IsAborted(content.status())) return ReadSecret();
   if (!content.ok()) return ReadSecretLater(content.status());
   kube::Secret::Content wanted = *content;
   std::string& keys = wanted.data[kKeysEntry];
@@ -238,12 +242,15 @@ void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content
                                OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
-// Called when a process with an empty data directory finds the Secret empty. If a cluster exists,
-// gives its members time to write their keys back, because a new key would lock them out.
+// Decides when to generate a new key, after a process with an empty data directory found the Secret
+// empty. If the bootstrap marker shows an existing cluster, its members first get time to write
+// their keys back, because a new key would lock them out.
 void PortSecurity::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker) {
   if (!marker.ok()) return ReadSecretLater(marker.status());
   const bool formed = marker->phase == cluster::BootstrapMarker::Phase::kFormed;
   if (formed) ++empty_polls_;
+  // Without keys, this process polls every kFilePollInterval. Wait until the other members, which
+  // poll every kSecretPollInterval, have had two chances.
   if (formed && empty_polls_ * kFilePollInterval <= 2 * kSecretPollInterval) {
     return ReadSecretLater(absl::OkStatus());
   }
@@ -251,6 +258,7 @@ void PortSecurity::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& mark
   ReadSecret();
 }
 
+// Copies the Secret's keys to the data directory and loads them, unless they are already in use.
 absl::Status PortSecurity::UseKeys(const std::string& keys) {
   RETURN_IF_ERROR(ParsePeerSecret(keys).status());
   const tls::File copy{Path(kSecretCopy), keys};

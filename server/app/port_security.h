@@ -71,9 +71,11 @@ class PortSecurity {
   const std::unique_ptr<tls::Credentials> client_;
   const std::unique_ptr<tls::Credentials> peer_;
 
-  // After OnDiskLocked, only the loop uses these fields.
-  bool awaits_keys_ = false;  // A new member must not populate an empty Secret yet.
-  int empty_polls_ = 0;       // Polls that found a cluster but an empty Secret.
+  // After OnDiskLocked, only the loop uses the next five fields.
+
+  // Whether to let other members refill an empty Secret before generating a key.
+  bool awaits_keys_ = false;
+  int empty_polls_ = 0;  // Polls that found a cluster but an empty Secret.
   std::string secret_failure_;
   std::optional<TlsEnforcer> enforcer_;
   std::optional<GeneratedCa> ca_;

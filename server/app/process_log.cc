@@ -39,7 +39,7 @@ namespace kv {
 namespace {
 
 constexpr size_t kQueueBytesMax = size_t{1} << 20;        // Several thousand lines.
-constexpr size_t kAuditQueueBytesMax = size_t{16} << 20;  // About a second of the highest load.
+constexpr size_t kAuditQueueBytesMax = size_t{16} << 20;  // About a second of lines at peak load.
 constexpr absl::Duration kFlushTimeout = absl::Seconds(1);
 
 // Returns one writer for each output. They are never destroyed, because their threads may hang.
@@ -97,8 +97,9 @@ bool NamesFile(const std::string& path, const struct stat& opened) {
   return stat(path.c_str(), &named) == 0 && IsSameFile(named, opened);
 }
 
-// A LogOutput that rotates the file when it is full. Rotation never leaves the file's directory,
-// but if the path later resolves to another directory, logging continues there.
+// A LogOutput that rotates the file when it is full. It keeps the file's directory open, so that a
+// rotation cannot be redirected to another directory. If `path` stops referring to the open file,
+// the next write opens `path` again.
 struct RotatingOutput {
   size_t operator()(std::string_view text, std::string& error) {
     struct stat opened{};
@@ -109,7 +110,8 @@ struct RotatingOutput {
       owned = std::make_shared<OwnedPath>(path);
     }
     size_t written = 0;
-    // Write through OwnedPath::Call, because any write may rotate, which renames and creates files.
+    // Any write may rotate, which renames and creates files. So if kvd runs as root, every write is
+    // made with the permissions of the directory's owner (see OwnedPath).
     const auto write = [&](const char* name) {
       written = Write(name, text, error);
       return 0;
@@ -132,13 +134,14 @@ struct RotatingOutput {
       return text.size();
     } catch (const spdlog::spdlog_ex& failure) {
       error = absl::StrReplaceAll(failure.what(), {{pinned, path}});
-      sink = nullptr;  // Its file may be closed. The next write opens it again.
+      sink = nullptr;  // A failed rotation may leave the file closed, so reopen it next time.
       return 0;
     }
   }
 
-  // Opens the directory of `file` and sets `pinned` to a path through that descriptor. If the
-  // directory is missing, `pinned` is the ordinary path, so that spdlog creates the directory.
+  // Opens the directory of `file`, and sets `pinned` to /proc/self/fd/N/NAME, which always refers
+  // to that directory. If the directory or /proc is missing, `pinned` is the ordinary path, and
+  // spdlog creates the directory if needed.
   void PinDirectoryOf(const std::filesystem::path& file) {
     const std::filesystem::path parent = file.parent_path() / ".";
     directory = std::make_shared<Descriptor>(open(parent.c_str(), O_PATH | O_CLOEXEC));
@@ -150,7 +153,7 @@ struct RotatingOutput {
   std::string path;
   LogRotation rotation;
   std::shared_ptr<Descriptor> directory = nullptr;
-  std::string pinned = {};  // The name of the file in `directory`.
+  std::string pinned = {};  // The path that spdlog opens. See PinDirectoryOf.
   std::shared_ptr<OwnedPath> owned = nullptr;
   spdlog::sink_ptr sink = nullptr;
 };
@@ -242,8 +245,8 @@ LineWriter::LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_ma
 void LineWriter::Write(std::string_view line, WhenFull when_full) {
   const MutexLock lock(mutex_);
   const bool was_empty = queued_.empty();
-  // After one dropped line, all lines are dropped until the loop empties the queue. So the report
-  // of the loss appears exactly at the gap.
+  // Once a line is dropped, keep dropping until the loop has emptied the queue, so that there is a
+  // single gap and the "lines were dropped" message appears exactly there.
   const bool full = !was_empty && (dropped_ > 0 || queued_.size() + line.size() > queue_bytes_max_);
   if (full && when_full == WhenFull::kDrop) {
     ++dropped_;
@@ -273,6 +276,7 @@ void LineWriter::WriteQueued() {
     lines.swap(queued_);
     dropped = std::exchange(dropped_, 0);
   }
+  // Write a report of earlier failed writes, then the queued lines, then a report of dropped lines.
   std::string text = ends_mid_line_ ? "\n" : "";
   if (unreported_losses_ > 0)
     text += Report(unreported_losses_, fmt::format("could not be written: {}", lost_reason_));
@@ -282,12 +286,13 @@ void LineWriter::WriteQueued() {
   const size_t written = output_(text, lost_reason_);
   if (written > 0) ends_mid_line_ = text[written - 1] != '\n';
   if (written >= report_bytes) unreported_losses_ = 0;
+  // After a short write, count the queued lines that were not written completely.
   const size_t written_after_report = written - std::min(written, report_bytes);
   const size_t line_bytes_written = std::min(written_after_report, lines.size());
   const int64_t lost = std::ranges::count(std::string_view(lines).substr(line_bytes_written), '\n');
   lost_total_ += static_cast<uint64_t>(lost);
-  unreported_losses_ +=
-      lost + (written < text.size() ? dropped : 0);  // Carry over unreported drops.
+  // If the report of dropped lines was cut off too, include those lines in the next report.
+  unreported_losses_ += lost + (written < text.size() ? dropped : 0);
 }
 
 absl::Status OpenProcessLog(const LogConfig& config) {
@@ -302,7 +307,8 @@ absl::Status OpenProcessLog(const LogConfig& config) {
   TheCheckHook() = [](std::string_view failure) {
     spdlog::critical("{}", failure);
     FlushProcessLog();
-    std::abort();  // FailCheck would first write to standard error, which may block.
+    // Abort here, because after this hook FailCheck writes to standard error, which may block.
+    std::abort();
   };
   std::set_terminate(OnUncaughtException);
   ReportCrashes(config.outputs, config.format == LogFormat::kJson);

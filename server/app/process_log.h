@@ -42,7 +42,8 @@ class LineWriter {
   void Write(std::string_view line, WhenFull when_full = WhenFull::kDrop);
   // Waits until all lines are written, for at most `timeout`.
   void Flush(absl::Duration timeout);
-  uint64_t lost_lines() const { return lost_total_; }  // Counts dropped and failed lines.
+  // Returns the number of lines that were dropped or could not be written.
+  uint64_t lost_lines() const { return lost_total_; }
 
  private:
   void WriteQueued();
@@ -75,7 +76,8 @@ absl::Status OpenAuditFile(const LogConfig& config, api::AuditFile& file);
 // the process ends.
 void FlushProcessLog();
 
-// Logs `reason` and exits with status 1. Acknowledged writes are safe in the synced Raft log.
+// Logs `reason` and exits immediately with status 1. This loses no acknowledged writes, because
+// they are already synced to the Raft log.
 [[noreturn]] void LogAndExit(std::string_view reason);
 
 }  // namespace kv

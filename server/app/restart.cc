@@ -25,7 +25,7 @@
 namespace kv {
 namespace {
 
-// This state is passed in the environment, because a full or missing disk cannot store it.
+// These variables carry state to the restarted process, because a full or missing disk cannot.
 constexpr char kDiskFullVariable[] = "_KVD_DISK_WAS_FULL";
 constexpr char kDirectoryChangedVariable[] = "_KVD_DIRECTORY_CHANGED";
 constexpr char kHadDataVariable[] = "_KVD_HAD_DATA";
@@ -54,7 +54,8 @@ void PassOnDirectoryInUse(std::vector<std::string>& variables) {
 
 std::vector<std::string> NextEnvironment(bool disk_full) {
   PinnedDirectory& directory = *ThePinnedDirectory();
-  // Check for data first, so that a change between the two checks is noticed.
+  // Call HasData before FindChange. In the opposite order, a directory replaced between the two
+  // calls would look unchanged and empty, and the new process would not wait for its data.
   const bool had_data = directory.HasData() || MustAwaitData();
   const bool changed = directory.FindChange() || directory.WasEmptied();
   std::vector<std::string> variables;
@@ -104,8 +105,8 @@ void ExitInsteadOfRestarting(int exit_status) {
 }
 
 void RestartProcess(std::string_view reason, bool disk_full) {
-  // Build the environment before taking the mutex, because that may block on the disk, and a stop
-  // signal needs the mutex too.
+  // Building the environment may block on the disk. Do it before taking the mutex, which the
+  // handling of a stop signal needs too.
   std::vector<std::string> environment = NextEnvironment(disk_full);
   const std::scoped_lock lock(restart_mutex);
   PassOnDirectoryInUse(environment);
@@ -127,7 +128,8 @@ void RestartProcess(std::string_view reason, bool disk_full) {
   // Resolve the link, because otherwise the new process would be named "exe".
   execve(std::filesystem::read_symlink("/proc/self/exe", ignored).c_str(), pointers.data(),
          variables.data());
-  execve("/proc/self/exe", pointers.data(), variables.data());  // If the binary was replaced.
+  // That fails if the binary was deleted or replaced. The link still refers to the running one.
+  execve("/proc/self/exe", pointers.data(), variables.data());
   LogAndExit(fmt::format("kvd cannot restart itself: {}; start it again", std::strerror(errno)));
 }
 

@@ -9,8 +9,9 @@ namespace kv {
 // other members, this looks like a crash and a restart. Exits with status 1 if exec fails.
 [[noreturn]] void RestartProcess(std::string_view reason, bool disk_full);
 
-// Makes RestartProcess exit with `exit_status` from now on. Call it before reading a stop signal:
-// if a restart has begun, this function does not return, and the new process gets the signal.
+// Makes RestartProcess exit with `exit_status` instead of restarting. Call it before consuming a
+// stop signal, so that the signal cannot be lost: if a restart has already begun, this call never
+// returns, and the signal stays pending for the new process.
 void ExitInsteadOfRestarting(int exit_status);
 
 // Whether RestartProcess has started this program because the disk was full.
@@ -21,7 +22,8 @@ bool RestartedForFullDisk();
 // a start by an operator or an init system. Call only after the directory is pinned.
 bool MustAwaitData();
 
-// Records that the member is running on the directory with this ID. The record survives restarts.
+// Records that the member is running on the data directory with this ID. RestartProcess passes the
+// record on to the new process.
 void RecordDirectoryInUse(std::string_view id);
 // Whether the member ran on the directory with this ID before a restart, and on another one since.
 bool WasLeftForAnotherDirectory(std::string_view id);

@@ -37,7 +37,8 @@ namespace {
 
 constexpr absl::Duration kNodeStopTimeout = absl::Seconds(5);
 constexpr absl::Duration kReadinessReadTimeout = absl::Seconds(5);
-// If startup takes longer than this, the client port opens early to report the reason.
+// If startup takes longer than this, the client port opens early to tell clients what kvd is
+// waiting for.
 constexpr absl::Duration kWaitingPortDelay = absl::Seconds(2);
 // The maximum overhead that a peer message adds to a client request.
 constexpr size_t kEnvelopeBytes = size_t{4} << 20;
@@ -74,13 +75,14 @@ void RaiseFileLimit() {
       budget.limit, kRecommendedFileLimit);
 }
 
-// Returns 1/16 of the disk's capacity. The WAL grows to the memtable's size and must fit easily.
+// Limits the Raft log's memtable to 1/16 of the disk's capacity, because RocksDB's WAL grows as
+// large as the memtable and must not fill a small disk.
 uint64_t MaxLogMemtableBytes(const std::string& data_dir) {
   constexpr uint64_t kShareOfDisk = 16;
   std::error_code error;
   std::filesystem::path path = std::filesystem::absolute(data_dir, error);
   while (path.has_relative_path() && !std::filesystem::exists(path, error)) {
-    path = path.parent_path();  // The first start has not created the directory yet.
+    path = path.parent_path();  // On the first start, the directory does not exist yet.
   }
   // On error, space() reports the maximum capacity, so no limit applies.
   const uint64_t disk = std::filesystem::space(path, error).capacity;
@@ -200,8 +202,8 @@ api::AdminHandlers Server::MakeHandlers() {
     describe(status);
     for (const std::string& warning : auth_loader_.warnings()) status.add_warnings(warning);
   };
-  // Get the metrics through the /metrics route, which has its own thread and a bounded queue, so
-  // that collecting them cannot block the client port.
+  // The debug info includes the metrics. Get them through the /metrics route, which has its own
+  // thread and a bounded queue, so that collecting them cannot block the client port.
   handlers.debug_info = [this, scrape = admin_.RoutesForClientPort().at("/metrics")](
                             api::Done<kvd::v1::DebugInfoResponse> done) {
     scrape({}, [this, done = std::move(done)](api::HttpResponse page) mutable {
@@ -227,6 +229,8 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
       config_.node.replica.raft.max_log_bytes;  // Room for all in-flight entries.
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
+  // Use at most a quarter of the memory limit, but always leave room for two of the largest
+  // messages.
   if (const uint64_t limit = config_.memory_limit_bytes; limit != 0) {
     options.memory_bytes_max =
         std::max(std::min(options.memory_bytes_max, limit / 4), 2 * options.message_bytes_max);
@@ -290,19 +294,22 @@ absl::Status Server::OnDiskLocked() {
   return network_.Listen();
 }
 
+// Another cluster has replaced this one, so this member must not serve its outdated data.
 void Server::OnSuperseded() {
   loop_->Post([this] { StopServing(); });
 }
 
-// Restarts the process, because only reopening the files shows how much of a failed write reached
-// the disk. The new process waits for free space. Does nothing during a shutdown.
+// Restarts the process after a write failed on a full disk, because only reopening the files shows
+// how much of that write was stored. The new process waits for free space. Does nothing during a
+// shutdown.
 void Server::RestartForFullDisk(std::string_view error) const {
   if (phase_ != Phase::kRunning) return;
   RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
                  /*disk_full=*/true);
 }
 
-// Periodically logs any hanging disk operation, because the blocked thread cannot log it.
+// Runs once a second. Logs any hanging disk operation, because the blocked thread cannot do so
+// itself. Also refills the reserve of file descriptors and checks the data directory.
 void Server::WatchDisk() {
   ReserveDescriptors();
   const std::optional<DiskHang> hang = FindDiskHang();
@@ -357,12 +364,15 @@ absl::Status Server::Start() {
   return absl::OkStatus();
 }
 
+// Describes what the member is waiting for, such as the other initial members or an operator.
 std::string Server::Waits() const {
   return fmt::format("{}", fmt::join(node_.membership_status().waits, "; "));
 }
 
+// Gets the cluster's status as JSON for the web console.
 void Server::ReadClusterJson(api::Done<std::string> done) {
-  // When not serving, answer directly, because a shutdown blocks `loop_`.
+  // If the member is not serving, answer on this thread, because a shutdown may be blocking
+  // `loop_`.
   if (!serving_) {
     return std::move(done)(
         api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitReasons(node_), "; ")))));
@@ -373,6 +383,8 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
   });
 }
 
+// Opens the client port in a restricted mode, which serves only the Admin service and tells other
+// callers what the member is waiting for.
 void Server::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || serving_ || waiting_port_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
@@ -387,8 +399,8 @@ void Server::OnStarted(absl::Status status) {
   if (IsOutOfDiskSpace(status) && node_.identity().initialized) RestartForFullDisk(Message(status));
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
-  // Run Serve on `loop_`, because it would deadlock on the node's loop: it closes `waiting_port_`,
-  // which waits for requests that need the node's loop.
+  // Serve closes `waiting_port_`, which waits for requests that need the node's loop. It would
+  // deadlock on that loop, so run it on `loop_`.
   node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
 }
 
@@ -459,6 +471,7 @@ void Server::AwaitLeader() {
   });
 }
 
+// Reports a failed startup, and asks the owner of the server to end the process.
 void Server::End(const absl::Status& status) {
   RestartIfDirectoryIsLost();
   failed_ = true;
@@ -520,8 +533,8 @@ void Server::Stop(std::function<void()> stopped) {
 
 void Server::ShutDown(std::function<void()> stopped) {
   phase_ = Phase::kShuttingDown;
-  disk_loop_->Post(
-      [this] { disk_hang_logged_at_ = -absl::InfiniteDuration(); });  // Log a hang again.
+  // Reset the rate limit, so that a disk hang that delays the shutdown is logged right away.
+  disk_loop_->Post([this] { disk_hang_logged_at_ = -absl::InfiniteDuration(); });
   loop_->Post([this, stopped = std::move(stopped)] {
     StopAll();
     stopped();

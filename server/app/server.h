@@ -53,11 +53,12 @@ class Server final : private ProcessHooks {
   void Reload(const Config& now);
 
   // Shuts down in the background and then calls `stopped` from another thread. If configured
-  // (ShutdownPolicy), it first waits for the restart lock or for removal from the cluster. It then
-  // finishes in-flight requests, transfers leadership and closes the log. Call once, in any state.
-  // Acknowledged writes are safe even if the process is killed instead.
+  // (ShutdownPolicy), it first waits until the leader allows this member to restart, or has removed
+  // it from the cluster. It then finishes in-flight requests, transfers leadership and closes the
+  // Raft log. Call once, in any state. Acknowledged writes are safe even if the process is killed
+  // instead.
   void Stop(std::function<void()> stopped);
-  // Makes Stop begin the shutdown now. Returns false unless Stop is waiting (Phase::kWaiting).
+  // Cuts short the initial wait of Stop. Returns false if Stop is not waiting.
   bool SkipWaits();
 
  private:
@@ -67,7 +68,7 @@ class Server final : private ProcessHooks {
     kShuttingDown,
   };
 
-  // ProcessHooks, for `node_`.
+  // These implement ProcessHooks, and are called by `node_`.
   void Log(LineLevel level, std::string_view line) override;
   void Fatal(std::string_view message) override;
   void DiskFull(std::string_view message) override;
@@ -104,9 +105,11 @@ class Server final : private ProcessHooks {
   ThreadRuntime runtime_{config_.busy_poll.value_or(false)};
   absl::Duration disk_hang_logged_at_ = -absl::InfiniteDuration();  // Used on `disk_loop_` only.
   CpuMeter cpu_;
-  DirectoryWatch directory_{config_};  // Check runs on `directory_loop_`, because it may block.
+  // DirectoryWatch::Check may block on the disk, so it has its own loop, `directory_loop_`.
+  DirectoryWatch directory_{config_};
   const std::unique_ptr<Loop> directory_loop_ = runtime_.NewSequence("directory-watch");
-  // Runs WatchDisk, even while the disk blocks other loops or the fields below are destroyed.
+  // WatchDisk has its own loop, so that it keeps running while a hung disk blocks other loops. The
+  // loop is declared here so that it also runs while the fields below are being destroyed.
   const std::unique_ptr<Loop> disk_loop_ = runtime_.NewSequence("disk-watch");
   api::Metrics metrics_;
   std::unique_ptr<tracing::SpanExporter> spans_;  // Start sets it, if distributed tracing is on.

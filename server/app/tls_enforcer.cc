@@ -16,7 +16,8 @@
 namespace kv {
 namespace {
 
-// The request is the target member's ID in decimal. The response is empty.
+// The peer RPC that tests whether a member is reachable over TLS. The request is that member's ID
+// in decimal, and the response is empty.
 constexpr char kTlsCheckCall[] = "tls-check";
 constexpr absl::Duration kTlsCheckTimeout = absl::Seconds(5);
 
@@ -33,10 +34,12 @@ TlsEnforcer::TlsEnforcer(Parts parts) : parts_(std::move(parts)) {
 }
 
 void TlsEnforcer::Tick() {
+  // Once this cluster's REQUIRE_TLS command has been applied, enforce it locally and stop probing.
   if (parts_.machine->store().maintenance()->tls_required_cluster_id() ==
       parts_.replica->cluster_id()) {
     return parts_.require_tls();
   }
+  // A follower that already requires TLS has nothing to report, so it does not probe.
   if (polling_ || (parts_.tls_required() && !parts_.replica->leading())) return;
   const raft::Members members = parts_.replica->Status().core.members;
   PeerRequests requests;
@@ -46,7 +49,7 @@ void TlsEnforcer::Tick() {
     if (id == parts_.replica->id() || !record || record->node_uuid.empty()) continue;
     PeerRequest& request = requests[id];
     request.body = std::to_string(id);
-    // A call to a TLS URL never falls back to plain text.
+    // Use the TLS form of each URL, so that the call cannot fall back to plaintext.
     for (const std::string& url : record->peer_urls)
       request.urls.push_back(ParseUrlOrSocket(url).value_or(Url()).WithTls(true).Text());
   }
@@ -66,8 +69,9 @@ void TlsEnforcer::EndRound(const raft::Members& asked, const PeerAnswers& answer
   std::ranges::sort(failures);
   missing_ = fmt::format("{}", fmt::join(failures, ", "));
   Replica& replica = *parts_.replica;
+  // The leader requires TLS only if every member answered and the membership has not changed since.
   if (!missing_.empty() || !replica.leading() || replica.Status().core.members != asked) return;
-  // If the entry is lost, the next round proposes it again.
+  // Ignore the result. If the proposal fails, the next round repeats it.
   replica.Propose(RequireTlsCommand(replica.cluster_id()), kTlsCheckTimeout, [](ProposalResult) {});
 }
 

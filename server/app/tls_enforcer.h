@@ -6,8 +6,8 @@
 // member when it is applied. Followers probe too, but only to report which members are missing.
 //
 // Each member also records the requirement in a file (port_security.h), because the peer port opens
-// before the state is read. An empty data directory starts out with this file, so the file proves
-// nothing about other members.
+// before the replicated state is read. A new member with a peer secret creates this file right
+// away, so the file does not prove that the other members have the secret.
 #pragma once
 
 #include <functional>

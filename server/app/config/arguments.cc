@@ -15,16 +15,19 @@
 namespace kv {
 namespace {
 
-// CLI11 interprets some values: it reads `--flag=` as a flag without a value, `{}` as a default and
-// `--` as the end of the flags, and newer versions unescape `[[xx]]`. A prefix prevents all that.
+// Every value gets this prefix before CLI11 sees it, so that CLI11 leaves it alone. Otherwise CLI11
+// would read `--flag=` as a flag without a value, `{}` as a default and `--` as the end of the
+// flags, and newer versions would unescape `[[xx]]`.
 constexpr char kValuePrefix = '=';
 
-// Returns nothing for the placeholder that CLI11 stores for a flag without a value.
+// Strips kValuePrefix from a result of CLI11. Returns nullopt if the flag was given without a
+// value, in which case `result` is a placeholder without the prefix.
 std::optional<std::string> ValueOf(const std::string& result) {
   return result.starts_with(kValuePrefix) ? std::optional(result.substr(1)) : std::nullopt;
 }
 
-// Returns the current name of the flag in -name, --name or --name=value, or "" if there is none.
+// If `argument` is a known flag (-name, --name or --name=value), returns its name, or its current
+// name if the flag has been renamed. Otherwise returns "".
 std::string_view KnownFlagIn(const Flags& flags, std::string_view argument) {
   if (!argument.starts_with('-')) return {};
   argument.remove_prefix(argument.starts_with("--") ? 2 : 1);
@@ -37,7 +40,7 @@ std::string_view KnownFlagIn(const Flags& flags, std::string_view argument) {
 
 struct NormalizedLine {
   std::vector<std::string> words;
-  // How the user wrote each flag, such as "-experimental-max-learners", by its current name.
+  // Maps each flag's current name to how the user wrote it, such as "-experimental-max-learners".
   std::map<std::string_view, std::string> spellings;
 };
 
@@ -60,8 +63,8 @@ NormalizedLine Normalize(const Flags& flags, const std::vector<std::string>& arg
   return line;
 }
 
-// Declares `flag` to CLI11. Its value is always declared optional, because CLI11 would take the
-// next flag as a missing required value.
+// Declares `flag` to CLI11. The value is always declared optional, because if a required value were
+// missing, CLI11 would consume the next flag as the value.
 const CLI::Option* Declare(CLI::App& app, const Flag& flag) {
   const std::string name = fmt::format("--{}", flag.name);
   if (flag.type == cli::Type::kBool) return app.add_flag(name);
@@ -96,15 +99,15 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
                                         const std::vector<std::string>& arguments) {
   const NormalizedLine line = Normalize(flags, arguments);
   CLI::App app;
-  app.allow_extras();   // They are reported below, with a suggestion.
-  app.set_help_flag();  // kvd has its own help page.
+  app.allow_extras();   // Unknown arguments are reported below, with a suggestion.
+  app.set_help_flag();  // Removes CLI11's --help, because kvd has its own help page.
   const CLI::Option* help = app.add_flag("--help");
   const CLI::Option* help_all = app.add_flag("--help-all");
   const CLI::Option* version = app.add_flag("--version");
   const CLI::Option* dry_run = app.add_flag("--dry-run");
   std::vector<std::pair<const Flag*, const CLI::Option*>> options;
   for (const Flag& flag : flags) {
-    // Declare only the flags that occur, because CLI11 compares each new name with all the others.
+    // Declare only the flags that were given, because CLI11 takes quadratic time to declare them.
     if (line.spellings.contains(flag.name)) options.emplace_back(&flag, Declare(app, flag));
   }
   try {
@@ -120,6 +123,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
   const std::vector<std::string> extras = app.remaining();
   if (!extras.empty()) {
     const std::string extra = *ValueOf(extras.front());
+    // The only extra argument allowed is a "--" at the very end.
     const bool is_terminator = extras.size() == 1 && extra == "--" && arguments.back() == "--";
     if (!is_terminator) return UnknownArgument(flags, extra);
   }

@@ -32,7 +32,8 @@ absl::Status CheckStoreUrl(std::string_view flag, const std::string& url,
   return status.ok() ? status : InvalidArgument("{}: {}", flag, Message(status));
 }
 
-// Backups store this hash, so its input must stay the same in later releases.
+// Hashes --restore-from and the flags that select the state to restore. Backups store this hash, so
+// its input must stay the same in later releases.
 uint64_t HashRestoreSetting(const Config& config) {
   if (!config.node.restore.fetches_backup()) return 0;
   const backup::Target& target = config.backup.restore_target;
@@ -82,7 +83,8 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
     return InvalidArgument(
         "--restore-to-time and --restore-to-revision both choose a state; remove one");
   }
-  config.node.restore.backup_url = backup.url;  // --dry-run needs it, and opens no store.
+  // Set the URL here already, because --dry-run needs it and never opens the store.
+  config.node.restore.backup_url = backup.url;
   config.node.restore.from_cluster_id = backup.restore_cluster_id;
   config.backup.options.url = backup.url;
   config.backup.options.restore_setting = HashRestoreSetting(config);

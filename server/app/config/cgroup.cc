@@ -61,12 +61,13 @@ CgroupLimits ReadCgroupLimits(const ReadText& read_file) {
   CgroupLimits limits;
   const absl::StatusOr<std::string> groups = read_file("/proc/self/cgroup");
   if (!groups.ok()) return limits;
-  // Each line is id:controllers:path. The line of version 2 has no controllers. The path may
+  // Each line is id:controllers:path. For cgroup v2, the controllers are empty. The path may
   // contain colons.
   for (const std::string& line : Split(Trim(*groups), '\n')) {
     const std::vector<std::string> parts = absl::StrSplit(line, absl::MaxSplits(':', 2));
     if (parts.size() < 3) continue;
     for (const std::string& controller : Split(parts[1], ',')) {
+      // Read the process's group and then its ancestors, whose limits also apply.
       for (std::string_view group = parts[2]; group.size() > 1 && group[0] == '/';
            group = group.substr(0, group.rfind('/'))) {
         ReadGroup(read_file, controller, group, limits);

@@ -16,7 +16,8 @@ struct CgroupLimits {
   std::optional<uint64_t> millicpus;  // 1000 is one CPU.
   // The cumulative time for which the cgroups were throttled, summed over all cores.
   std::optional<uint64_t> throttled_us;
-  uint64_t throttled_periods_us = 0;  // The total length of the periods with throttling.
+  // The total length of the CFS scheduling periods in which the cgroups were throttled.
+  uint64_t throttled_periods_us = 0;
   friend bool operator==(const CgroupLimits&, const CgroupLimits&) = default;
 };
 

@@ -36,10 +36,11 @@ constexpr uint64_t kMinDefaultMemoryBytes = uint64_t{180} << 20;
 constexpr uint64_t kMaxDefaultMemoryBytes = uint64_t{2} << 30;
 // The maximum size of the write buffers. Larger ones would save few disk writes.
 constexpr uint64_t kMaxWriteBufferBytes = uint64_t{384} << 20;
-// The log's maximum share of the write buffers. A longer log would only take longer to replay.
+// The most that the Raft log gets of the write buffer memory. A longer log would have no benefit,
+// and would take longer to replay.
 constexpr uint64_t kMaxLogShareBytes = uint64_t{64} << 20;
-// The Raft log gets at most 20% of the memory and must hold 4 requests of --max-request-bytes, so
-// the memory must be 20 times that size.
+// The memory must be at least this many times --max-request-bytes, because the Raft log gets at
+// most a fifth of the memory and must hold 4 requests of that size.
 constexpr uint64_t kRequestsInMemory = 20;
 
 Url EtcdDefaultPeerUrl() { return {"localhost", 2380}; }
@@ -58,7 +59,8 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
   // Errors must not quote secrets. That includes the tracing address, which often contains a token.
   const bool secret = flag.name == "discovery-user" || flag.name == "discovery-password" ||
                       flag.name == "distributed-tracing-address";
-  const bool too_long = flag.name == "quotas";  // Its errors name the invalid quota instead.
+  // --quotas is too long to quote. Its errors name the invalid quota instead.
+  const bool too_long = flag.name == "quotas";
   const std::string setting =
       secret || too_long ? given.origin : fmt::format("{}=\"{}\"", given.origin, given.value);
   if (flag.type == cli::Type::kBool && !ParseBool(given.value)) {
@@ -72,6 +74,7 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
+  // Only flags that have been removed have this callback.
   if (flag.is_harmless) {
     if (!flag.is_harmless(given.value)) {
       return InvalidArgument(
@@ -89,8 +92,8 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
                          Message(status), flag.default_string);
 }
 
-// Returns the value for a bug report. It hides tokens, the prefixes of keys, values that kvd has
-// not checked, and anything that looks like a URL with a password or a query.
+// Returns a flag's value as shown in a debug bundle. It hides secrets, key prefixes, the values of
+// flags that kvd doesn't use, invalid UTF-8, and anything like a URL with a password or a query.
 std::string ShownValue(const Flag& flag, const std::string& value) {
   bool hidden =
       flag.support != FlagSupport::kUsed || value.find_first_of("@?") != std::string::npos;
@@ -122,15 +125,16 @@ bool IsSameAddress(const ConfigSources& sources, const Url& left, const Url& rig
   return std::ranges::find_first_of(addresses, sources.resolve(right.host)) != addresses.end();
 }
 
-// Returns the default of --initial-advertise-peer-urls. `listens_by_default` is true if
-// --listen-peer-urls is not set either.
+// Returns the URLs to use when --initial-advertise-peer-urls is not set. `listens_by_default` is
+// true if --listen-peer-urls is not set either.
 std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_default,
                                 Config& config) {
   std::vector<Url> listen = config.listen_peer_urls;
   const auto self = std::ranges::find(config.initial_cluster, config.name, &ListedMember::name);
   if (self != config.initial_cluster.end()) {
     if (std::ranges::is_permutation(self->peer_urls, listen)) return listen;
-    // etcd starts in these cases despite the mismatch, so use the URLs from --initial-cluster.
+    // The listen URLs differ from this member's entry in --initial-cluster. In the following cases
+    // etcd starts anyway, so do the same and advertise the URLs of the entry.
     if (config.node.bootstrap.cluster_exists || std::ranges::any_of(listen, IsWildcard) ||
         IsSameAddress(sources, self->peer_urls.front(), EtcdDefaultPeerUrl())) {
       return self->peer_urls;
@@ -148,11 +152,12 @@ std::vector<Url> DerivePeerUrls(const ConfigSources& sources, bool listens_by_de
 // Divides --memory-bytes among the Raft log, memtables and caches. Nothing is preallocated.
 void ShareMemory(Config& config) {
   const uint64_t memory = config.memory_bytes;
-  // Make the memtable of the Raft log larger than the log itself. Most entries are then truncated
-  // before a flush, and are never written to an SST file.
+  // Of the write buffer memory `writes`, the Raft log gets `log_share`, the state's memtables get
+  // about as much, and the log database's memtable gets the rest. That memtable is thus larger than
+  // the log, so most entries are truncated before a flush and never reach an SST file.
   const uint64_t writes = std::min(memory / 2, kMaxWriteBufferBytes);
   const uint64_t log_share = std::min(writes / 4, kMaxLogShareBytes);
-  // Enlarge the log to hold 4 requests of the maximum size, up to memory / 5.
+  // If necessary, enlarge the log to hold 4 requests of the maximum size, up to memory / 5.
   const uint64_t log =
       std::max(log_share, std::min(4 * config.services.request_bytes_max, memory / 5));
   const uint64_t caches = memory - (writes - log_share) - log;
@@ -183,13 +188,14 @@ void FillLimits(const ConfigSources& sources, Config& config) {
       limits.memory_bytes
           ? std::max(*limits.memory_bytes / 2, kMinMemoryBytes)
           : std::clamp(sources.memory_bytes / 8, kMinDefaultMemoryBytes, kMaxDefaultMemoryBytes);
-  // Raise the memory to fit --max-request-bytes, up to RAM / 2, because etcd accepts any value.
+  // etcd accepts any --max-request-bytes, so raise the default memory to fit it, up to RAM / 2.
   if (!limits.memory_bytes) {
     config.memory_bytes = std::max(
         config.memory_bytes,
         std::min(kRequestsInMemory * config.services.request_bytes_max, sources.memory_bytes / 2));
   }
   ShareMemory(config);
+  // If the Raft log still can't hold 4 requests, lower --max-request-bytes instead of failing.
   const uint64_t largest_request = config.node.replica.raft.max_log_bytes / 4;
   if (largest_request >= config.services.request_bytes_max) return;
   config.warnings.push_back(fmt::format(
@@ -201,8 +207,8 @@ void FillLimits(const ConfigSources& sources, Config& config) {
 
 absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   std::string dir(WithoutTrailingSlashes(config.data_dir));
-  // Strip a trailing "/.". Otherwise kvd would create "d" as the parent of "d/." and mistake that
-  // for an external change.
+  // Strip a trailing "/.". Given "d/.", kvd would create the parent "d", and then conclude that
+  // someone else had created the data directory.
   while (dir.ends_with("/."))
     dir = std::string(WithoutTrailingSlashes(dir.substr(0, dir.size() - 1)));
   if (dir.empty()) {
@@ -222,14 +228,17 @@ absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   return absl::OkStatus();
 }
 
-// As in etcd, the member list in a converted or restored directory overrides the flags. Otherwise
-// kubeadm's first machine, whose flags list only itself, would create a cluster of its own.
+// Applies the member list `text` from a directory that was restored or converted from etcd. As in
+// etcd, it overrides the flags. Otherwise kubeadm's first machine, whose flags list only itself,
+// would create a cluster of its own.
 absl::Status UsePendingMembers(std::string_view text, Config& config) {
   const std::string found = fmt::format("{} has the members {}", config.etcd_dir, text);
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(text, members); !read.ok()) {
     return InvalidArgument("{}: {}; restore the backup with another list", found, Message(read));
   }
+  // A lone member's stored name and URL may be placeholders, so keep its own flags and only drop
+  // the other members from --initial-cluster.
   if (members.size() == 1) {
     const auto is_other = [&config](const ListedMember& each) { return each.name != config.name; };
     if (std::erase_if(config.initial_cluster, is_other) == 0) return absl::OkStatus();
@@ -254,7 +263,8 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
 }
 
 // Defaults --initial-cluster to the list that `snapshot restore` has saved. etcd's documentation
-// starts restored members without that flag, and each would then create its own cluster.
+// starts restored members without that flag, so without this default each would create its own
+// cluster.
 absl::Status FillRestoredList(const StoredMembers& stored, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
@@ -328,7 +338,8 @@ absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   return ReadAutoCompaction(config);
 }
 
-// Warns if an advertised URL has the host 0.0.0.0 or ::. That is no error, as it works locally.
+// Warns if an advertised URL has the host 0.0.0.0 or ::. This is not an error, because such a URL
+// works on the same machine.
 void WarnAboutWildcards(Config& config) {
   const auto warn = [&config](std::string_view flag, const std::vector<Url>& urls) {
     for (const Url& url : urls) {
@@ -392,8 +403,8 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
       fmt::join(UrlStrings(advertised), ","));
 }
 
-// Checks this member's entry in --initial-cluster. If the member already has data, a wrong entry is
-// replaced with a warning: as in etcd, the list matters only for bootstrap.
+// Checks this member's entry in --initial-cluster. If the member already has data, a wrong entry
+// only causes a warning and is corrected: as in etcd, the list matters only for bootstrap.
 absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& config) {
   absl::Status listed = MatchListed(sources, config);
   if (listed.ok() || !has_data) return listed;
@@ -411,12 +422,13 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
   return absl::OkStatus();
 }
 
-// Removes etcd's flags from `settings`, because etcd ignores flags and variables when it has a
-// --config-file. `effective` holds the settings that stay in effect. Fails if an ignored flag
-// points to a member's data, because starting in another, empty directory could bootstrap a second
-// cluster.
+// Removes etcd's flags from `settings`, because etcd ignores flags and environment variables when
+// it has a --config-file. `effective` holds the settings that stay in effect. Fails if an ignored
+// flag points to a member's data, because starting in another, empty directory could bootstrap a
+// second cluster.
 absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
                               const Settings& effective, Settings& settings, Config& config) {
+  // Without any --data-dir, the directory is <name>.etcd, so ignoring --name changes it too.
   const bool by_name = !settings.contains("data-dir") && !effective.contains("data-dir");
   if (const auto ignored = settings.find(by_name ? "name" : "data-dir");
       ignored != settings.end()) {
@@ -442,7 +454,7 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
   return absl::OkStatus();
 }
 
-// Applies each flag from the first source that has it.
+// Applies each flag from the source with the highest precedence that sets it (see config.h).
 absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Settings arguments,
                           Config& config) {
   ASSIGN_OR_RETURN(Settings kvd_env,
@@ -453,7 +465,8 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
     if (used.origin == etcd_setting.origin) config.etcd_variables.push_back(used.origin);
     if (used.value != etcd_setting.value) config.warnings.push_back(Overridden(etcd_setting, used));
   };
-  // Removes `flag` from the three sources, and returns the value with the highest precedence.
+  // Removes `flag` from the command line and both sets of environment variables, and returns the
+  // value with the highest precedence.
   const auto take_setting = [&](const std::string& flag) {
     std::optional<Setting> named;
     for (Settings* settings : {&arguments, &kvd_env, &etcd_env}) {
@@ -492,8 +505,9 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
       break;
     }
   }
-  // Warn that etcd ignores flags if there is a --config-file. A setup with --join or
-  // --kubernetes-statefulset was not written for etcd, and needs no warning.
+  // kvd combines flags with --config-file while etcd would ignore them, so warn about the
+  // difference. A setup with --join or --kubernetes-statefulset was not written for etcd, and needs
+  // no warning.
   if (config_file && !arguments.empty() && !config.discovery.on() && !config.as_etcd) {
     std::vector<std::string_view> origins;
     for (const auto& [name, given] : arguments) origins.push_back(given.origin);
@@ -519,7 +533,7 @@ absl::Status RefuseBitnamiPassword(const Variables& environment, const Config& c
   return absl::OkStatus();
 }
 
-// Checks rules between several settings.
+// Checks the constraints that involve more than one setting.
 absl::Status Validate(const Config& config) {
   if (config.services.election_timeout < 5 * config.node.replica.tick) {
     return InvalidArgument(
@@ -537,7 +551,7 @@ absl::Status Validate(const Config& config) {
                                    {"--listen-metrics-urls", &config.listen_metrics_urls}}) {
     for (const Url& url : *urls) {
       if (url.port == 0 && !url.is_unix()) continue;  // The system chooses a free port.
-      // One flag may list an address with and without TLS.
+      // Only different flags conflict. One flag may list an address both with and without TLS.
       if (const auto other = bound.emplace(url.WithTls(false), flag).first; other->second != flag) {
         return InvalidArgument("{} and {} both listen on {}; use different ports", other->second,
                                flag, url.Text());
@@ -554,8 +568,8 @@ absl::Status Validate(const Config& config) {
   return absl::OkStatus();
 }
 
-// Takes this member's priority from the list. An unknown name is no error, because members can be
-// added later.
+// Looks up this member in the --leader-priority list. A name that matches no member causes only a
+// warning, because that member may be added later.
 void DeriveLeaderPriority(Config& config) {
   const DiscoveryConfig& discovery = config.discovery;
   const auto& listed = discovery.on() ? discovery.join : config.initial_cluster;
@@ -656,7 +670,8 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
 absl::StatusOr<Config> ReloadConfig(ConfigSources sources) {
   Config config;
   config.as_etcd = sources.program == "etcd";
-  sources.exists = ConfigSources().exists;  // A reload must not look at data directories.
+  // A reload must not look at data directories, so use the default, which always returns false.
+  sources.exists = ConfigSources().exists;
   const Flags flags = MakeFlags(config);
   ASSIGN_OR_RETURN(const Arguments arguments, ReadArguments(flags, sources.arguments));
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
@@ -674,6 +689,8 @@ absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& s
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
   RETURN_IF_ERROR(RefuseBitnamiPassword(sources.environment, config));
+  // An error in `pending` also means that the directory has data. That error is returned at the
+  // end, when the configuration is complete enough to explain how to migrate.
   const bool has_data = has_pending_members || !pending.ok() || stored.has_member;
   if (!config.discovery.on()) RETURN_IF_ERROR(FillOwnEntry(sources, has_data, config));
   DeriveOptions(config);

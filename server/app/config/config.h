@@ -46,15 +46,17 @@ struct DiscoveryConfig {
   std::string helm_chart;
   std::string peer_service;  // The DNS name of a pod is <pod>.<peer_service>.<namespace>.svc.
 
+  // Where to read the desired number of members.
   DesiredFrom desired_from = DesiredFrom::kApiServer;
   std::string desired_file = "/etc/kvd/topology/replicas";
   bool marker = true;            // --bootstrap-marker=configmap
-  std::string peer_secret_name;  // The Secret with the members' keys, if any.
+  std::string peer_secret_name;  // The Secret with the members' TLS keys, if any.
   std::string auth_secret_name;  // The Secret with the root password, if any.
   std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
-  std::string MarkerName() const { return statefulset + "-cluster"; }  // The marker's ConfigMap.
+  // The name of the bootstrap marker, a ConfigMap that records that the cluster exists.
+  std::string MarkerName() const { return statefulset + "-cluster"; }
 };
 
 struct BackupConfig {
@@ -93,8 +95,8 @@ struct Config {
   // The settings of this member.
   std::string name;      // The default name is "default".
   std::string data_dir;  // The directory of kvd's files.
-  // In the etcd layout (storage/etcd/directory.h), this is --data-dir, and `data_dir` is below it.
-  // Otherwise it is empty.
+  // If kvd keeps its files inside an etcd-style directory (storage/etcd/directory.h), this is the
+  // value of --data-dir, and `data_dir` is a subdirectory of it. Otherwise this is empty.
   std::string etcd_dir;
   std::string etcd_wal_dir;  // --wal-dir
   bool as_etcd = false;      // The binary was invoked as `etcd`, which changes some defaults.
@@ -110,7 +112,7 @@ struct Config {
   std::vector<ListedMember> initial_cluster;  // The list is sorted by name. Empty with discovery.
   bool initial_cluster_is_new = false;        // --initial-cluster-state=new was given explicitly.
 
-  // --leader-priority, if it is a list.
+  // The priorities by member name, if --leader-priority is a list such as m1=2,m3=0.
   std::map<std::string, uint32_t> leader_priorities;
 
   tls::Settings client_tls;
@@ -133,7 +135,7 @@ struct Config {
   LogConfig logging;
   kv::tracing::Settings tracing;
 
-  // Reloaded every ten seconds. Empty if there is no such file.
+  // The path of --runtime-config-file, which is reloaded every ten seconds. Empty if not set.
   std::string runtime_config_file;
 
   // --auto-compaction-mode and -retention as given. ReadAutoCompaction interprets them together.
@@ -145,7 +147,7 @@ struct Config {
   std::vector<std::string> etcd_variables;  // The names of the ETCD_ variables that were used.
 
   // The flags that are set, with secrets redacted, for `kvctl debug bundle`. A reload changes only
-  // the second map.
+  // `shown_reloadable`.
   Variables shown_fixed;
   Variables shown_reloadable;
 
@@ -154,8 +156,8 @@ struct Config {
   }
 };
 
-// Inputs of LoadConfig. `read_file` reads --config-file and --runtime-config-file, the limits of
-// the process (cgroup.h) and, under Kubernetes, the namespace.
+// The inputs of LoadConfig. `read_file` is used for --config-file, --runtime-config-file, the
+// cgroup limits (cgroup.h) and, on Kubernetes, the file that names the pod's namespace.
 struct ConfigSources {
   std::vector<std::string> arguments;  // The command line without the program's name.
   Variables environment;
@@ -189,9 +191,12 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources);
 
 // The member list that a restore or etcd has left in the data directory.
 struct StoredMembers {
-  bool has_member = false;                                         // See DiskFacts.
-  absl::StatusOr<std::string> pending = std::string();             // See ReadPendingMembers.
-  absl::StatusOr<std::string> restored = absl::NotFoundError("");  // See kInitialClusterFile.
+  bool has_member = false;  // Whether the data directory contains member/.
+  // The list that the first startup must use after a conversion from etcd or a restore, or "" if
+  // there is none. See ReadPendingMembers.
+  absl::StatusOr<std::string> pending = std::string();
+  // The --initial-cluster that `snapshot restore` has saved in kInitialClusterFile.
+  absl::StatusOr<std::string> restored = absl::NotFoundError("");
 };
 
 // Fills in the defaults, which depend on `stored`, and validates the result.

@@ -53,6 +53,7 @@ absl::Status ReadDeclaredQuotas(std::string_view text, std::vector<Quota>& targe
     return InvalidArgument("not valid YAML: {}", error.msg);
   }
   std::ranges::sort(target, {}, &Quota::prefix);
+  // After sorting, any overlap shows up as a prefix directly followed by a longer form of itself.
   const auto outer = std::ranges::adjacent_find(
       target, [](const Quota& a, const Quota& b) { return b.prefix.starts_with(a.prefix); });
   if (outer == target.end()) return absl::OkStatus();

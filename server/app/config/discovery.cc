@@ -27,9 +27,10 @@ constexpr std::string_view kKubernetes = "Kubernetes";
 constexpr std::string_view kStopping = "Stopping";
 constexpr std::string_view kRecovery = "Recovery";
 
-// Reads host, host:port or a URL.
+// Parses a peer address: host, host:port or a URL. `scheme` applies unless `text` is a URL.
 absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
   if (text.find("://") != std::string_view::npos) return ParseUrl(text);
+  // The colons inside a bracketed IPv6 address such as [::1] do not introduce a port.
   const bool has_port = text.rfind(':') != std::string_view::npos && !text.ends_with(']');
   ASSIGN_OR_RETURN(Url url,
                    ParseUrl(has_port ? std::string(text) : fmt::format("{}:{}", text, kPeerPort)));
@@ -37,7 +38,8 @@ absl::StatusOr<Url> ReadPeer(std::string_view text, Url::Scheme scheme) {
   return url;
 }
 
-// Reads [name=]peer,… The default name of a member is its host, or host:port if hosts repeat.
+// Parses --join, a comma-separated list of [name=]address. An unnamed member is named after its
+// host, or after host:port if the list has that host more than once.
 absl::Status ReadJoin(std::string_view text, Config& config) {
   std::vector<ListedMember> list;
   std::set<Url> urls;
@@ -127,9 +129,11 @@ FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
   return absl::OkStatus();
 }
 
-// Reads NAME=CLUSTER[:discard-newer][:NUMBER], which "kvctl recover plan" prints.
+// Parses --force-new-cluster=NAME=CLUSTER[:discard-newer][:NUMBER], as printed by "kvctl recover
+// plan". NUMBER only distinguishes a retry from an earlier, rejected request.
 absl::Status ReadForce(std::string_view text, Config& config) {
-  if (!ParseBool(text).value_or(true)) return absl::OkStatus();  // "false" is etcd's default.
+  // In etcd this flag is a boolean, so accept "false" and treat it as not set.
+  if (!ParseBool(text).value_or(true)) return absl::OkStatus();
   config.node.force.request = text;
   if (cluster::ForceRequestNumber(text)) text = text.substr(0, text.rfind(':'));
   config.node.force.discards_newer = text.ends_with(cluster::kDiscardNewer);
@@ -172,8 +176,9 @@ const ListedMember* OwnJoinEntry(const ConfigSources& sources, const Config& con
   return nullptr;
 }
 
-// Finds the entry of --join that has an IP address of this machine, and that fits
-// --listen-peer-urls. Returns null if there is none.
+// Finds this process in --join by IP address: the entry that --listen-peer-urls accepts connections
+// for or, without that flag, the one with an address of this machine. Returns null if there is
+// none.
 absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& sources,
                                                      const Config& config) {
   const ListedMember* found = nullptr;
@@ -188,7 +193,9 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
     const bool matches = listen.empty() ? is_own_address : std::ranges::any_of(listen, accepts);
     if (!matches) continue;
     if (found != nullptr) {
-      if (url.IsLocal()) return nullptr;  // An additional member of a loopback cluster.
+      // Several loopback entries mean that the whole cluster runs on this machine. Treat this
+      // process as an additional, unlisted member.
+      if (url.IsLocal()) return nullptr;
       return InvalidArgument("--join lists this machine as {} and as {}; choose one with --name",
                              found->name, listed.name);
     }
@@ -198,8 +205,8 @@ absl::StatusOr<const ListedMember*> SlotAtOwnAddress(const ConfigSources& source
 }
 
 // Returns the host to advertise for a machine that isn't in --join. If --join lists IP addresses,
-// peers probably cannot resolve host names, so this returns an IP address too. The exception is a
-// member with a certificate, which may be valid only for the host name.
+// peers probably cannot resolve host names, so this returns the machine's IP address. A member with
+// a certificate still gets its host name, because the certificate may cover only that name.
 std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
   const std::string ip = sources.source_address(config.discovery.join[0].peer_urls[0].host);
   const bool has_certificate =
@@ -215,6 +222,7 @@ void ListenOn(const std::string& client_host, Url peer, Config& config) {
   if (config.listen_peer_urls.empty()) config.listen_peer_urls = {std::move(peer)};
 }
 
+// Defaults --advertise-client-urls to the listen URLs, with `host` in place of wildcard addresses.
 void AdvertiseClientsAt(const std::string& host, Config& config) {
   if (!config.advertise_client_urls.empty()) return;
   for (const Url& url : config.listen_client_urls) {
@@ -223,6 +231,8 @@ void AdvertiseClientsAt(const std::string& host, Config& config) {
   }
 }
 
+// Derives this member's name and URLs from its --join entry (`slot`), or from this machine's
+// address if it is not listed.
 absl::Status FillJoin(const ConfigSources& sources, Config& config) {
   const bool all_local = std::ranges::all_of(config.discovery.join, [](const ListedMember& listed) {
     return listed.peer_urls.front().IsLocal();
@@ -230,7 +240,8 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
   const ListedMember* slot = OwnJoinEntry(sources, config);
   if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
     ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
-    // A start without --join names the data directory after the host, so keep using that one.
+    // Release 0.1.0 named such a member after its host. The name chosen below may differ, so keep
+    // using the old default data directory if it exists.
     const std::string host_data_dir = sources.host_name + ".kvd";
     if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(host_data_dir))
       config.data_dir = host_data_dir;
@@ -273,6 +284,7 @@ std::string PodHost(const DiscoveryConfig& discovery, std::string_view pod) {
   return fmt::format("{}.{}.{}.svc", pod, discovery.peer_service, discovery.kubernetes_namespace);
 }
 
+// Derives the namespace, the peer Service and this member's URLs from the pod that it runs in.
 absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
   DiscoveryConfig& discovery = config.discovery;
   if (cluster::PodOrdinal(discovery.statefulset, config.name).value_or(UINT64_MAX) > UINT32_MAX) {

@@ -60,7 +60,7 @@ absl::Status ReadLogFormat(std::string_view text, LogFormat& target) {
   target = text == "json" ? LogFormat::kJson : LogFormat::kText;
   const bool known = text.empty() || text == "json" || text == "text" || text == "console";
   return known ? absl::OkStatus()
-               : InvalidArgument("must be text or json");  // etcd calls text "console".
+               : InvalidArgument("must be text or json");  // "console" is etcd's name for text.
 }
 
 FlagResult ReadLogOutputs(std::string_view text, Config& config) {
@@ -88,13 +88,14 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
   constexpr char kForm[] = R"(must be JSON such as {"maxsize": 100, "maxbackups": 5})";
   std::vector<std::string> ignored;
   try {
-    const YAML::Node options = YAML::Load(std::string(text));  // JSON is YAML.
+    const YAML::Node options = YAML::Load(std::string(text));  // The YAML parser also accepts JSON.
     if (!options.IsMap()) return InvalidArgument(kForm);
     for (const auto& option : options) {
       const std::string key = absl::AsciiStrToLower(option.first.Scalar());
       const std::string& value = option.second.Scalar();
       if (value.empty() || value == "0" || value == "false") continue;
       if (key == "maxsize") {
+        // Convert MiB to bytes, with a cap that prevents overflow.
         rotation.file_bytes_max = std::min(option.second.as<uint64_t>(), uint64_t{1} << 30) << 20;
       } else if (key == "maxbackups") {
         rotation.old_files_max = std::min(option.second.as<uint64_t>(), rotation.old_files_max);
@@ -110,13 +111,14 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
                               fmt::join(ignored, ", ")));
 }
 
-// An empty `target` allows all hosts.
+// Parses --host-whitelist. The entry "*" allows all hosts, which is stored as an empty list.
 FlagResult ReadHostAllowList(std::string_view text, std::vector<std::string>& target) {
   FlagResult result = ReadAllowlist(text, target);
   if (std::ranges::count(target, "*") > 0) target.clear();
   return result;
 }
 
+// Parses --cors. Unlike in other allowlists, an empty value allows nothing, so it needs no warning.
 FlagResult ReadOrigins(std::string_view text, std::vector<std::string>& target) {
   if (!text.empty()) return ReadAllowlist(text, target);
   target.clear();
@@ -168,7 +170,7 @@ absl::Status ReadMaxConcurrentStreams(std::string_view text, Config& config) {
 }
 
 FlagResult ReadGrpcKeepaliveTimeout(std::string_view text, Config& config) {
-  // In etcd, a timeout of 0 also resets the interval.
+  // As in etcd, a timeout of 0 also resets --grpc-keepalive-interval to its default.
   if (ParseDuration(text) == absl::ZeroDuration()) {
     config.services.http.keepalive_interval = Config().services.http.keepalive_interval;
   }
@@ -180,7 +182,8 @@ absl::Status ReadEnableLogRotation(std::string_view text, Config& config) {
   return absl::OkStatus();
 }
 
-// A wrong address only gets a warning, because etcd starts with any address.
+// Parses the address of the trace collector. An unusable address only causes a warning and turns
+// the export off, because etcd would start with it too.
 FlagResult ReadCollector(std::string_view text, std::optional<Url>& target) {
   if (text.empty()) return absl::OkStatus();
   if (text.starts_with("dns:///")) text.remove_prefix(std::string_view("dns:///").size());
@@ -195,7 +198,8 @@ FlagResult ReadCollector(std::string_view text, std::optional<Url>& target) {
 
 FlagResult ReadSamplingRate(std::string_view text, tracing::Settings& target) {
   absl::Status status = ReadNumber(text, 0U, tracing::kSampleAll, "", target.sampling_rate);
-  if (status.ok() || target.enabled) return status;  // etcd also checks it only if it is used.
+  // Like etcd, reject an invalid rate only if tracing is enabled.
+  if (status.ok() || target.enabled) return status;
   return Adjusted("it has no effect without --enable-distributed-tracing");
 }
 
@@ -225,7 +229,8 @@ absl::Status ReadAutoCompaction(Config& config) {
   } else if (number) {
     config.services.auto_compaction.revisions = *number;
   } else {
-    // Only warn: etcd accepts a duration as one revision per nanosecond, and so never compacts.
+    // The mode is "revision", but the value is a duration. Only warn, because etcd accepts this: it
+    // takes the nanoseconds as the number of revisions to keep, and so never compacts.
     config.warnings.push_back(
         settings + " compacts nothing; give a number of revisions, or use the mode periodic");
   }
@@ -377,7 +382,8 @@ Flags UsedFlags(Config& config) {
   };
 }
 
-// Flags that only etcd has. The ignored ones let users of etcd keep their command lines.
+// Returns the etcd flags that kvd does not implement. Most are accepted and ignored, so that
+// existing etcd command lines keep working.
 // NOLINTNEXTLINE(readability-function-size): a table.
 Flags ForeignFlags() {
   using enum FlagSupport;
@@ -499,6 +505,7 @@ bool IsEtcdFlag(const Flag& flag, std::string_view value) {
       "peer-cert-allowed-hostname peer-auto-tls tls-min-version tls-max-version cipher-suites "
       "self-signed-cert-validity auth-token auth-token-ttl bcrypt-cost ";
   if (flag.support == FlagSupport::kRemoved) return false;
+  // etcd's --force-new-cluster is a boolean, and only kvd accepts the form NAME=CLUSTER.
   if (flag.name == "force-new-cluster") return value.find('=') == value.npos;
   return flag.support != FlagSupport::kUsed || flag.group == kTraces ||
          kNames.find(fmt::format(" {} ", flag.name)) != kNames.npos;

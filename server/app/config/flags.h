@@ -1,8 +1,8 @@
 // The table of all flags: name, default, help text and parser. backup.cc, discovery.cc and
 // security.cc add the flags of their subjects.
 //
-// The table also lists the etcd flags that kvd ignores or rejects. Errors from `apply` name only
-// the allowed values ("must be …"); the caller adds the setting and its value.
+// The table also lists the etcd flags that kvd ignores or rejects. A parser's error only describes
+// the allowed values ("must be …"), and the caller adds the flag's name and the given value.
 #pragma once
 
 #include <functional>
@@ -32,7 +32,8 @@ struct Binding {
   Binding As(cli::Type other) const { return {read, other}; }
 };
 
-// Returns a binding that calls read(text, limits..., target). A vector makes the flag a list.
+// Returns a binding that calls read(text, limits..., target). If `target` is a vector, the flag is
+// a list.
 template <typename Target, typename Read, typename... Limits>
 Binding Into(Target& target, Read read, Limits... limits) {
   constexpr bool kIsList = requires { target.emplace_back(); };
@@ -66,12 +67,14 @@ Binding IntoClamped(Number& target, std::type_identity_t<Number> low,
   return Into(target, ReadClampedNumber<Number>, low, high, unit);
 }
 
-// Binds a duration that is clamped to its range. As in etcd, a YAML integer means nanoseconds.
+// Binds a duration that is clamped to [low, one year]. As in etcd, a plain integer in a YAML file
+// means nanoseconds.
 inline Binding IntoClamped(absl::Duration& target, absl::Duration low) {
   return Into(target, ReadClampedDuration, low).As(cli::Type::kDuration);
 }
 
-// The definition of a flag. `default_text` is only shown; the default is the field's initial value.
+// The definition of a flag. `default_text` is only for help and error messages. The actual default
+// is the initial value of the Config field.
 struct Flag : cli::Flag {
   Flag(std::string_view long_name, Binding binding, std::string_view description,
        std::string_view default_text, std::string_view heading, bool may_reload = false)
@@ -84,13 +87,15 @@ struct Flag : cli::Flag {
       : cli::Flag{long_name, syntax, reason, etcd_default}, support(treatment) {}
 
   FlagSupport support = FlagSupport::kUsed;
-  decltype(Binding::read) apply;  // Null if the flag is unused or names a file with settings.
-  // For a removed flag without `apply`: whether kvd may ignore this value and start.
+  // Parses and stores a value. Null for most flags that kvd does not use, and for --config-file and
+  // --runtime-config-file.
+  decltype(Binding::read) apply;
+  // Tells whether kvd can safely ignore this value and start. Only removed flags have it.
   std::function<bool(std::string_view value)> is_harmless;
   // Whether the flag is allowed in --runtime-config-file.
   bool reloadable = false;
-  // If true, a misspelling of this flag is an error, because kvd would run unprotected. It is false
-  // for short names such as "cors", which resemble too many other words.
+  // If true, a misspelling of this flag is an error instead of a warning, because kvd would run
+  // unprotected. It is not set for short names such as "cors", which resemble too many other words.
   bool for_security = false;
 };
 
@@ -113,10 +118,12 @@ Flags MakeFlags(Config& config);
 bool IsEtcdFlag(const Flag& flag, std::string_view value);
 // Strips one "experimental-" prefix, which many flags had in older etcd releases.
 std::string_view WithoutExperimental(std::string_view name);
-// Returns null for an unknown name. Also accepts etcd's old names, such as experimental-NAME.
+// Looks up a flag by its current name or by an old etcd name, such as experimental-NAME. Returns
+// null if there is no such flag.
 const Flag* FindFlag(const Flags& flags, std::string_view name);
 
-// Interprets --auto-compaction-retention according to --auto-compaction-mode. Errors name both.
+// Parses --auto-compaction-retention in the unit that --auto-compaction-mode selects. Error
+// messages already include both flags.
 absl::Status ReadAutoCompaction(Config& config);
 
 // The output of kvd --help, which fits on an 80x24 screen.

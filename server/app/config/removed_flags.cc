@@ -14,7 +14,8 @@
 namespace kv {
 namespace {
 
-// `advice` completes a message, so it names the replacement and the next step.
+// Defines a removed flag. `advice` is appended to the warning or error, and tells the user what to
+// do instead.
 Flag Removed(std::string_view name, std::function<bool(std::string_view value)> is_harmless,
              std::string_view advice, cli::Type type = cli::Type::kString) {
   Flag flag(name, FlagSupport::kRemoved, type, advice);
@@ -24,9 +25,10 @@ Flag Removed(std::string_view name, std::function<bool(std::string_view value)> 
 
 bool AlwaysHarmless(std::string_view /*value*/) { return true; }
 
-// Defines a removed timer flag whose duration is now `multiple` times --membership-timeout. If the
-// flag asks for longer, kvd raises that timeout: giving up on a member early would be unsafe, and
-// refusing to start would break the 0.3.0 chart, which cannot set the new flag.
+// Defines a removed duration flag. kvd now uses `multiple` times `timeout` (--membership-timeout)
+// in its place. If the flag asks for more than that, `timeout` is raised to match, because giving
+// up on a member early would be unsafe. Rejecting the flag instead would break the 0.3.0 Helm
+// chart, which cannot set --membership-timeout.
 Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) {
   Flag flag(name, FlagSupport::kRemoved, cli::Type::kString, "");
   flag.apply = [multiple, &timeout](std::string_view value) {
@@ -41,16 +43,16 @@ Flag RemovedTimer(std::string_view name, int multiple, absl::Duration& timeout) 
 }  // namespace
 
 Flags RemovedFlags(Config& config) {
-  // A fraction below today's default of 50% can't be ignored: kvd would use more memory than the
-  // user allowed, and the container could be killed.
+  // A --memory-limit-fraction below today's default of 50% can't be ignored: kvd would use more
+  // memory than the user allowed, and the container could be killed.
   const auto uses_no_more_memory = [&config](std::string_view value) {
     if (config.memory_bytes != 0 || config.memory_limit_bytes == 0)
-      return true;  // It had no effect.
+      return true;  // The fraction had no effect with --memory-bytes or without a memory limit.
     double fraction = 0;
     return absl::SimpleAtod(std::string(value), &fraction) && fraction >= 0.5;
   };
-  // A custom ConfigMap name can't be ignored: kvd would miss the existing bootstrap marker and
-  // could bootstrap a second cluster.
+  // A custom --bootstrap-marker-name can't be ignored: kvd would miss the ConfigMap that records
+  // that the cluster exists, and could bootstrap a second cluster.
   const auto is_same_config_map = [&config](std::string_view value) {
     const DiscoveryConfig& discovery = config.discovery;
     return discovery.statefulset.empty() || !discovery.marker || value == discovery.MarkerName();

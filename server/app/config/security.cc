@@ -32,7 +32,8 @@ const Url* FindWithTls(const std::vector<Url>& urls, bool tls) {
   return found == urls.end() ? nullptr : &*found;
 }
 
-// Must run after --tls-min-version and --tls-max-version. tls::Context reports unknown suites.
+// Parses --cipher-suites, which must be applied after --tls-min-version and --tls-max-version.
+// Unknown suite names are reported later, by tls::Context.
 FlagResult ReadCipherSuites(std::string_view text, Config& config) {
   tls::Protocol& protocol = config.tls_protocol;
   const std::vector<std::string> suites = SplitList(text);
@@ -49,6 +50,7 @@ FlagResult ReadCipherSuites(std::string_view text, Config& config) {
       continue;
     }
     protocol.cipher_suites.push_back(suite);
+    // Names with these two prefixes are TLS 1.3 suites.
     for_tls12 |= !has("TLS_AES_") && !has("TLS_CHACHA20_");
   }
   if (!weak.empty()) {
@@ -92,6 +94,8 @@ absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
   return absl::OkStatus();
 }
 
+// Rejects a TLS listen URL on a port without credentials, and warns about a plaintext URL on a port
+// that has a certificate.
 absl::Status CheckSchemes(Config& config) {
   const auto needs = [](const std::vector<Url>& urls, bool has_keys, std::string_view flags) {
     const Url* https = FindWithTls(urls, /*tls=*/true);
@@ -139,7 +143,7 @@ FlagResult ReadTokenKind(std::string_view text, Config& config) {
       FlagResult read = ReadClampedDuration(value, absl::Seconds(1), jwt.ttl);
       if (!read.status.ok()) return read;
       if (!adjusted.warning) adjusted = read;
-    } else if (value != option) {
+    } else if (value != option) {  // The option has the form NAME=VALUE, but NAME is unknown.
       if (adjusted.warning) continue;
       adjusted = Adjusted(fmt::format("the unknown option \"{}\" is ignored", option));
     } else {

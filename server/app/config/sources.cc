@@ -17,7 +17,8 @@ namespace {
 
 // Returns the flag that the user probably meant by `name`, or nothing if none is similar.
 std::string_view NearestFlag(const Flags& flags, std::string_view name) {
-  // Names from etcd 3.3 and deployment scripts, for which edit distance picks the wrong flag.
+  // These names come from etcd 3.3 and from deployment scripts. They are mapped explicitly, because
+  // the edit distance would suggest the wrong flag.
   static constexpr std::pair<std::string_view, std::string_view> kOtherNames[] = {
       {"ca-file", "trusted-ca-file"},           {"cacert-file", "trusted-ca-file"},
       {"client-ca-file", "trusted-ca-file"},    {"crl-file", "client-crl-file"},
@@ -27,6 +28,7 @@ std::string_view NearestFlag(const Flags& flags, std::string_view name) {
     if (name == other) return flag;
   }
   std::string_view nearest;
+  // Accept an edit distance of up to 2, or a third of the length for longer names.
   size_t least = std::max<size_t>(2, name.size() / 3) + 1;
   for (const Flag& flag : flags) {
     if (flag.support != FlagSupport::kUsed) continue;
@@ -39,7 +41,7 @@ std::string_view NearestFlag(const Flags& flags, std::string_view name) {
   return nearest;
 }
 
-// Whether `name` is `meant` with at most two wrong characters.
+// Whether `name` is within two character edits of the correct name `meant`.
 bool IsMisspelled(std::string_view name, std::string_view meant) {
   return EditDistance(WithoutExperimental(name), meant) <= 2;
 }
@@ -58,8 +60,9 @@ absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) 
       setting, meant);
 }
 
-// Whether a KVD_… or ETCD_… variable is meant for another program. Kubernetes sets some for each
-// Service, such as KVD_SERVICE_HOST. Those in kOthers belong to etcd's images and to our tests.
+// Whether a KVD_… or ETCD_… variable is meant for another program. Kubernetes defines variables
+// such as KVD_SERVICE_HOST and KVD_PORT for each Service. The names in kOthers are used by etcd's
+// container images and by kvd's tests.
 bool IsForOthers(std::string_view variable) {
   static constexpr std::array kOthers = std::to_array<std::string_view>(
       {"ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION", "KVD_BIN", "KVD_CRASH_STRIDE", "KVD_E2E_DIR",
@@ -84,7 +87,7 @@ class FileReader {
   FileReader(const Flags* flags, std::string path, std::vector<std::string>* warnings)
       : flags_(flags), path_(std::move(path)), warnings_(warnings) {}
 
-  // `section` is the key of the map, or empty at the top of the file.
+  // Reads all entries of `map`. `section` is the key that contains it, or empty at the top level.
   absl::Status ReadMap(const YAML::Node& map, const std::string& section) {
     for (const auto& entry : map) {
       // Limit the entries, because YAML aliases can expand a small file without bound.
@@ -127,7 +130,8 @@ class FileReader {
                              ": must have the form \"flag: value\", with a space after the colon");
     }
     if (name == "<<" && value.IsSequence()) {
-      // The first merged map takes precedence, so it is read last.
+      // In a YAML merge, the first map takes precedence. Later keys overwrite earlier ones here, so
+      // read the maps in reverse.
       for (size_t i = value.size(); i-- > 0;) RETURN_IF_ERROR(ReadSection(key, value[i], section));
       return absl::OkStatus();
     }
@@ -138,7 +142,8 @@ class FileReader {
         name == "discovery-config") {
       return ReadSection(key, value, name);
     }
-    // Reject these Go field names: etcd accepts them, and ignoring them would widen access.
+    // etcd also accepts these Go field names as keys, but kvd does not. They restrict access, so
+    // reject them instead of ignoring them like other unknown keys.
     if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
       return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help-all",
                              Where(key), key.Scalar());
@@ -155,7 +160,8 @@ class FileReader {
     }
     ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
     if (text.empty()) return absl::OkStatus();
-    // Rank duplicates as etcd 3.7 does: key in its section > current name > old name.
+    // If several keys set the same flag, follow etcd 3.7: a key in a nested section wins over the
+    // flag's current name, which wins over a deprecated name.
     const bool in_section = !section.empty() && !name.starts_with("peer-");
     const int name_rank = flag_name == flag->name ? 1 : 0;
     const int rank = in_section ? 2 : name_rank;
@@ -163,6 +169,7 @@ class FileReader {
     return absl::OkStatus();
   }
 
+  // Fails if an unknown key looks like a misspelled security setting.
   absl::Status CheckUnknownKey(const YAML::Node& key, std::string name,
                                std::string_view section) const {
     std::ranges::replace(name, '_', '-');
@@ -193,6 +200,7 @@ class FileReader {
         return on ? "true" : "false";  // YAML also accepts yes, no, on and off.
       }
       const std::optional<int64_t> number = ParseInteger(value.Scalar());
+      // As in etcd, a duration without a unit is in nanoseconds.
       return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
     }
     if (flag.name == "quotas") {  // The value of this flag is YAML itself.
@@ -224,7 +232,8 @@ class FileReader {
     return text;
   }
 
-  // If two keys set one flag, the higher rank wins. With equal ranks, the later key wins.
+  // Stores a setting. If two keys set the same flag, the higher rank wins, or the later key on a
+  // tie.
   void Put(const Flag& flag, Setting given, int rank) {
     const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
     int& best = ranks_[flag.name];

@@ -16,9 +16,9 @@ namespace kv {
 // An unparsed value and where it came from.
 struct Setting {
   std::string value;
-  std::string origin;  // The name in errors: "--name", "KVD_NAME" or "kvd.yaml:3: name".
+  std::string origin;  // How errors name the source: "--name", "KVD_NAME" or "kvd.yaml:3: name".
 };
-// The key is the current name of the flag.
+// Maps flag names to their values. A deprecated alias is stored under the current name.
 using Settings = std::map<std::string, Setting, std::less<>>;
 
 // Returns the warning for a setting that was given twice with different values.
@@ -34,8 +34,8 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings);
 
-// `text` is the content of the file. `path` is used in messages only. An empty value counts as not
-// set, so that the sample file of etcd works. Unknown and repeated keys, which etcd accepts, become
+// Parses the YAML in `text`. `path` is only used in messages. An empty value counts as not set, so
+// that etcd's sample config file works. Unknown and repeated keys, which etcd accepts, become
 // warnings. A misspelled security setting is an error.
 absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
                                         const std::string& text,

@@ -48,7 +48,7 @@ std::optional<int64_t> ParseInteger(std::string_view text) {
   char* end = nullptr;
   const int64_t whole = std::strtoll(number.c_str(), &end, base);
   if (end == number.c_str() + number.size()) return whole;
-  // Helm and other tools write large numbers as 8.589934592e+09.
+  // Fall back to floating point, because Helm and others write large integers as 8.589934592e+09.
   const double real = std::strtod(number.c_str(), &end);
   if (base != 0 || end != number.c_str() + number.size() || real != std::trunc(real) ||
       std::abs(real) >= 0x1p63) {
@@ -91,7 +91,8 @@ std::vector<std::string> SplitList(std::string_view text) {
   return items;
 }
 
-// Rejects a list such as ",": kvd would allow everything, but some etcd releases allow nothing.
+// A list of only empty entries, such as ",", is rejected as ambiguous: kvd would allow everything,
+// whereas some etcd releases allow nothing.
 FlagResult ReadAllowlist(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();

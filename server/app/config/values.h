@@ -1,5 +1,5 @@
-// Parsers for the values of settings. Errors only name the allowed values ("must be …"); the caller
-// adds the setting and its value.
+// Parsers for the values of settings. Their errors only describe the allowed values ("must be …"),
+// and the caller adds the setting's name and the given value.
 #pragma once
 
 #include <fmt/format.h>
@@ -26,7 +26,8 @@ struct FlagResult {
   absl::Status status;
   std::optional<std::string> warning;
 };
-// Accepts a value that is valid for etcd, with a warning that says what kvd uses instead.
+// Returns the result for a value that kvd accepts but does not use as given. `how` becomes a
+// warning that says what kvd does instead.
 inline FlagResult Adjusted(std::string how) { return {absl::OkStatus(), std::move(how)}; }
 
 // Parses an integer in Go or YAML syntax: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or 1e3.
@@ -47,7 +48,8 @@ absl::Status ReadNumber(std::string_view text, Number low, Number high, std::str
   return absl::OkStatus();
 }
 
-// Like ReadNumber, but clamps to [low, high] with a warning, because etcd has no such limits.
+// Like ReadNumber, but clamps to [low, high] with a warning, because etcd has no such limits. A
+// negative number below `low` is still an error.
 template <typename Number>
 FlagResult ReadClampedNumber(std::string_view text, Number low, Number high, std::string_view unit,
                              Number& target) {
@@ -79,7 +81,8 @@ std::string NotReachable(const Url& url);  // The error text for a wildcard URL.
 Url::Scheme DefaultScheme(const tls::Settings& port);
 // Parses comma-separated URLs, and drops duplicates. The list may be empty.
 absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
-// Rejects host names other than localhost, because they may resolve differently later.
+// Like ReadUrls, but rejects host names other than localhost, because they may resolve to a
+// different address later.
 absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
 
 }  // namespace kv

@@ -70,7 +70,7 @@ bool IsQuorum(const Members& members, const Agrees& agrees) {
   return majority(members.voters) && (!members.IsJoint() || majority(members.outgoing));
 }
 
-// Whether entries can commit without the disk of member `id`.
+// Whether the other voters form a quorum without member `id`.
 inline bool HasQuorumWithout(const Members& members, MemberId id) {
   return IsQuorum(members, [id](MemberId voter) { return voter != id; });
 }

@@ -74,7 +74,7 @@ bool IsEligibleSuccessor(const raft::FollowerStatus& follower, LeaderPolicy::Cau
     return false;
   }
   if (cause == LeaderPolicy::Cause::kRemoval) return facts.remaining.contains(follower.id);
-  // A corrupt leader can still serve, so it only steps down for a healthier voter.
+  // A corrupt leader can still serve, so it only steps down for a healthier voter (a lower value).
   if (cause == LeaderPolicy::Cause::kCorruption) {
     return IsConnected(follower) && follower.health && *follower.health < facts.health;
   }

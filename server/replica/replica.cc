@@ -178,8 +178,8 @@ void Replica::Start() {
   });
 }
 
-// Parses requests on the network's thread and serves them on the raft loop. A request that is
-// dropped before it is served certainly had no effect, and its caller is told so.
+// Parses requests on the network's thread and serves them on the raft loop. If the loop drops
+// a request without serving it, the caller is told that it had no effect.
 template <typename Request>
 void Replica::ServeCall(const char* method, auto serve) {
   auto on_loop = loop_->Bind([this, serve](Request request, PeerCompletion caller) {

@@ -37,7 +37,7 @@ absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
   }
   if (arguments.keys) quota.set_keys(*arguments.keys);
   if (arguments.writes_per_second) quota.set_writes_per_second(*arguments.writes_per_second);
-  // The message is empty if none of the three limits was given.
+  // `quota` is still empty if none of the three limits was given.
   if (quota.ByteSizeLong() == 0) {
     return InvalidArgument("quota set needs --bytes, --keys or --writes-per-second");
   }

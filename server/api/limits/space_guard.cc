@@ -40,8 +40,7 @@ constexpr uint64_t kReserveBytesMin = uint64_t{8} << 20;
 // The disk space assumed for a voter that has not reported any since this member started.
 constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
 
-// Whether `data` is at least 90% of `limit`, which is close enough that a large write may have hit
-// the limit.
+// Whether `data` is at least 90% of `limit`, so that a large write may have been rejected.
 bool IsNearLimit(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
 // Returns the `count`-th largest `value` among the disks, which is the most that `count` of them

@@ -334,6 +334,7 @@ bool Http2Endpoint::FillOutput(std::string& output, size_t room) {
   return nghttp2_session_send(session_) == 0;
 }
 
+// A result of true also uses up one of the frames that this round may write.
 bool Http2Endpoint::HasRoomFor(size_t bytes) {
   const bool fits = output_->empty() || output_->size() + bytes <= room_;
   if (!fits || frames_left_ <= 0) return false;

@@ -263,7 +263,7 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
   const View view = parts.store.Latest().WithCachedScans().WithCancel(should_continue);
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   RETURN_IF_ERROR(permissions.Check(request));
-  // Only root may make large deletions, and those need the monitor to check the members' memory.
+  // A large deletion needs root, and also a monitor that can check the members' free memory.
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();
   ASSIGN_OR_RETURN(AdmittedWrite admitted,
                    AdmissionOf(parts, call, request).AdmitByDryRun(view, is_root, parts.runtime));

@@ -582,11 +582,11 @@ def test_a_damaged_segment_is_a_hole_until_it_is_put_back(uploader):
     for bad in b"", good[:-1]:
         segment.write_bytes(bad)
         uploader.await_status(rf"back to \S+ \(revision {last}, after a hole.*the backup has a hole")
-        await_metric(uploader.member, "has_hole", 1)
+        await_metric(uploader.member, "has_gap", 1)
         assert [chain["to_revision"] for chain in chains(uploader.source[0])] == [lost - 1, last]
         assert "b" in exported(*uploader.source)
         segment.write_bytes(good)
-        await_metric(uploader.member, "has_hole", 0)
+        await_metric(uploader.member, "has_gap", 0)
 
 
 def test_a_range_that_shrinks_early_is_a_problem_also_after_a_restart(uploader):
@@ -658,7 +658,7 @@ def test_a_base_that_has_failed_a_verification_is_not_offered_until_it_is_put_ba
     uploader.await_status(f"some states before revision {last} cannot be restored")
     assert [c["from_revision"] for c in json.loads(backup("list", *uploader.source, "-w", "json"))] == [last]
     file.write_bytes(good)
-    await_metric(uploader.member, "has_hole", 0)
+    await_metric(uploader.member, "has_gap", 0)
 
 
 def test_an_idle_original_keeps_a_backup_beside_a_copy(uploader):

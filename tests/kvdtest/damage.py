@@ -61,7 +61,7 @@ def await_sound(cluster, standbys=()):
         for member in cluster.members:
             member.check_no_exit()
         return (
-            all(gauge(m, "damaged") == 0 and values(m) == VALUES for m in cluster.members)
+            all(gauge(m, "corrupt") == 0 and values(m) == VALUES for m in cluster.members)
             and voters(cluster) == [m.name for m in cluster.members if m not in standbys]
             and cluster.kvctl("status", check=False).returncode == 0
         )

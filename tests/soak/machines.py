@@ -73,7 +73,7 @@ class Machine(Member):
 
     def sound_id(self):
         """The ID of a member that has its role and a leader, and knows of no damage. Otherwise None."""
-        status = gauge(self, "damaged") == 0 and self.status()
+        status = gauge(self, "corrupt") == 0 and self.status()
         if not status or not status.get("leader"):
             return None
         has_role = metric(self, "kvd_member_is_standby") if self.is_standby else not status.get("isLearner")

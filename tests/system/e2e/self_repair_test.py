@@ -50,7 +50,7 @@ def test_a_leader_repairs_its_state_twice_and_then_stays_out(new_cluster):
 
     path = flip_value(member, "k150")
     assert path.name in await_advice(cluster, "the hardware is suspect")
-    assert gauge(member, "damaged") == 1
+    assert gauge(member, "corrupt") == 1
     await_condition("the member to step aside", lambda: fetch(member, "/readyz")[0] == 503)
     assert fetch(member, "/livez")[0] == 200
     assert cluster.kvctl("endpoint", "health", check=False, timeout="2s").returncode != 0
@@ -75,7 +75,7 @@ def test_a_state_that_cannot_be_opened_serves_nobody_until_it_is_replaced(new_cl
     assert "CURRENT" in await_advice(cluster, "Start the members that are down")
     read = cluster.kvctl("get", "k000", "--consistency=s", endpoints=damaged.endpoint, check=False, timeout="1s")
     assert read.returncode == 1
-    assert gauge(damaged, "damaged") == 1
+    assert gauge(damaged, "corrupt") == 1
     for member in others:
         member.start()
     await_sound(cluster)

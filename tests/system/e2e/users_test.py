@@ -44,7 +44,12 @@ BY_KEYS = {
     **dict.fromkeys(("Lock", "Campaign"), {"name": "k", "lease": 7}),
     **dict.fromkeys(("Proclaim", "Resign"), {"leader": {"name": "k", "key": "k/1", "rev": 1, "lease": 7}}),
     **dict.fromkeys(("LeaseRevoke", "LeaseKeepAlive"), {"ID": 7}),
-    "Scan": {"prefix": "k"},
+    **dict.fromkeys(("Scan", "DeletePrefix"), {"prefix": "k?"}),
+    "PutWithTtl": {"key": "k", "ttl_seconds": 1000},
+    "GetTtl": {"key": "k"},
+    "BatchGet": {"keys": ["k"]},
+    "Batch": {"writes": [{"put": {"key": "k"}}]},
+    "KV/Watch": {"key": "k"},
     "Salvage": {"key": "k"},
     "Txn": {"failure": [{"request_txn": {"success": [{"request_range": {"key": "k"}}]}}]},
     "Watch": {"create_request": {"key": "k"}},
@@ -55,6 +60,13 @@ OTHER_REQUESTS = {
     "LeaseGrant": {"TTL": 1000},
     "UserGet": {"name": "root"},
     "UserAdd": {"name": "root", "password": "x"},
+}
+# The beginnings of kvd.v1.KV's errors, and the equivalent errors of etcd's API.
+NATIVE_ERRORS = {
+    "credentials are missing": ANONYMOUS,
+    "the token is invalid": INVALID,
+    "permission denied": DENIED,
+    "this member is a learner": "etcdserver: rpc not supported for learner",
 }
 
 
@@ -74,6 +86,8 @@ def refusal(client, path, request):
     if isinstance(answer, Message):
         reason = answer.cancel_reason if path.endswith("Watch/Watch") else ""
         return reason.rpartition("desc = ")[2]
+    if path.startswith("/kvd.v1.KV/"):
+        return next((error for start, error in NATIVE_ERRORS.items() if answer.startswith(start)), answer)
     return answer
 
 
@@ -227,7 +241,7 @@ def test_every_method_for_every_role_login_member_and_alarm(new_cluster, with_jw
 
 def check_method(prepared, root, alarm, user, client, path):
     """`prepared` is the alarm for which the cluster is prepared, or None. Returns its next value."""
-    name = "Health/Watch" if path.endswith("Health/Watch") else path.rpartition("/")[2]
+    name = path.rpartition("." if path.endswith(("Health/Watch", "KV/Watch")) else "/")[2]
     refused = (
         name not in OPEN
         and {

@@ -207,7 +207,7 @@ def test_members_that_booted_without_their_volumes_serve_the_real_data_once_they
         assert contents(member.data_dir) == before
         member.start()
     cluster.await_healthy()
-    assert [value(member) for member in cluster.members] == ["k\nreal\n"] * 3
+    assert [value(member) for member in cluster.members] == ["real"] * 3
     for member in cluster.members:
         assert member.stop() == 0
 

@@ -59,6 +59,9 @@ class Runtime {
   // all timeouts; only the expiry of tokens and certificates depends on the wall clock.
   virtual absl::Duration Uptime() = 0;
   virtual uint64_t Random() = 0;
+  // Returns how often the calling thread has blocked so far, usually on the disk. Use it only to
+  // decide how many reads to run in parallel. Costs a system call.
+  virtual uint64_t ThreadSleeps() { return 0; }
 
   // Returns an event loop with its own thread. Use it for sockets and for latency-critical work.
   virtual std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) = 0;

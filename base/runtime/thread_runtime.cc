@@ -1,6 +1,7 @@
 #include "base/runtime/thread_runtime.h"
 
 #include <sys/random.h>
+#include <sys/resource.h>
 #include <time.h>
 
 #include <utility>
@@ -28,6 +29,12 @@ uint64_t ThreadRuntime::Random() {
   KV_CHECK(getrandom(&drawn, sizeof(drawn), 0) == static_cast<ssize_t>(sizeof(drawn)),
            "the kernel gave no random numbers");
   return drawn;
+}
+
+uint64_t ThreadRuntime::ThreadSleeps() {
+  rusage usage{};
+  getrusage(RUSAGE_THREAD, &usage);
+  return static_cast<uint64_t>(usage.ru_nvcsw);  // Being preempted doesn't count.
 }
 
 std::unique_ptr<Loop> ThreadRuntime::NewLoop(std::string_view name, LoopOptions options) {

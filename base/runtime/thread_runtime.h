@@ -19,6 +19,7 @@ class ThreadRuntime final : public Runtime {
 
   absl::Duration Uptime() override;
   uint64_t Random() override;
+  uint64_t ThreadSleeps() override;
   using Runtime::NewLoop;
   std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) override;
   std::unique_ptr<Loop> NewSequence(std::string_view name) override;

@@ -18,6 +18,7 @@
 #include "server/kv/quota_commands.h"
 #include "server/kv/ttl_leases.h"
 #include "server/kv/txn.h"
+#include "server/kv/upcoming_keys.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
@@ -70,7 +71,8 @@ StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
 absl::StatusOr<std::shared_ptr<Mvcc>> OpenMvcc(const KvStateMachineOptions& options,
                                                std::shared_ptr<Database> database) {
   return Mvcc::Open(std::move(database), {.cache_bytes = options.record_cache_bytes,
-                                          .cache_hash = options.record_cache_hash});
+                                          .cache_hash = options.record_cache_hash,
+                                          .read_ahead = options.read_ahead});
 }
 
 std::string EncodeVersion(uint32_t version) {
@@ -118,17 +120,13 @@ bool NeedsNewBatch(const Entry& entry) {
          HasMoreFields(command->body, *etcdserverpb::TxnRequest::descriptor(), kFieldsMax);
 }
 
-// Prefetches the records that the puts in `run` replace. Loading them is most of a put's cost.
-void PrefetchKeys(const Batch& batch, std::span<const Committed> run) {
-  std::vector<std::string_view> keys;
-  keys.reserve(run.size());
-  for (const Committed& committed : run) {
-    if (committed.entry->kind != EntryKind::kCommand) continue;
-    const std::optional<CommandView> command = ReadCommand(committed.entry->data);
-    if (!command || command->kind != kvd::internal::PUT) continue;
-    if (const std::optional<PutView> put = ReadPut(command->body)) keys.push_back(put->key);
-  }
-  batch.Prefetch(keys);
+// Returns the entries at the start of `run` whose keys are worth reading ahead. Parsing a large
+// transaction is expensive, so that waits until it is the first entry.
+std::span<const Committed> EntriesToReadAhead(std::span<const Committed> run) {
+  constexpr size_t kEntriesMax = 1024;
+  size_t count = std::min<size_t>(run.size(), 1);
+  while (count < std::min(run.size(), kEntriesMax) && !NeedsNewBatch(*run[count].entry)) ++count;
+  return run.first(count);
 }
 
 // Returns the batch's revisions, with their events if `listener` is non-null and wants them.
@@ -328,12 +326,15 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
     store_.applying_.store(0, std::memory_order_relaxed);
   };
 
+  ReadAhead ahead(*map, [&run, &replies](ReadAhead& upcoming) {
+    AddUpcomingKeys(EntriesToReadAhead(run.subspan(replies.size())), upcoming);
+  });
+  Batch batch(*map, &ahead);
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.
-  Batch batch(*map);
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
     if (i % kPrefetchedCommands == 0 && i + 1 < run.size()) {
-      PrefetchKeys(batch, run.subspan(i, std::min(kPrefetchedCommands, run.size() - i)));
+      PrefetchCachedKeys(batch, run.subspan(i, std::min(kPrefetchedCommands, run.size() - i)));
     }
     const Committed& committed = run[i];
     const Entry& entry = *committed.entry;

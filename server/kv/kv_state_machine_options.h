@@ -15,6 +15,7 @@
 #include "server/kv/lease_commands.h"
 #include "server/kv/state_corruption.h"
 #include "server/kv/state_directory.h"
+#include "storage/mvcc/read_ahead.h"
 
 namespace kv {
 
@@ -36,6 +37,7 @@ struct KvStateMachineOptions {
   std::function<void(absl::AnyInvocable<void() &&>)> work;
   // Like `work`, but runs the task after a delay. If unset, compactions never pause.
   std::function<void(absl::Duration, absl::AnyInvocable<void() &&>)> work_after = nullptr;
+  ReadAhead::Threads read_ahead = {};  // Optional. They must outlive all reads.
   // Called from any thread when writing the state failed. The owner must exit the process.
   std::function<void(const absl::Status&)> on_background_error;
   OpenDatabase open_database;  // If unset, RocksDB is used.

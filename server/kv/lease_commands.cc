@@ -35,14 +35,21 @@ bool DeleteLease(Batch& batch, Lease& lease, uint32_t version, uint64_t& budget)
   const bool splits_revisions = IsTtlLease(lease);
   uint64_t revision_bytes = 0;
   // Fetch one more key than `budget` allows, to find out whether any keys remain.
-  for (const std::string& key :
-       batch.AttachedKeys(lease.id, budget / kDeletedKeyOverhead + 2, {}, budget)) {
+  const std::vector<std::string> keys =
+      batch.AttachedKeys(lease.id, budget / kDeletedKeyOverhead + 2, {}, budget);
+  std::span<const std::string> rest = keys;
+  ReadAhead ahead(batch.store(), [&rest](ReadAhead& upcoming) {
+    for (const std::string& key : rest) upcoming.AddKey(key, /*with_value=*/false);
+  });
+  for (; !rest.empty(); rest = rest.subspan(1)) {
+    const std::string& key = rest.front();
     if (budget == 0) {
       lease.remaining = version < kEndedLeaseVersion ? 1 : Lease::kEnded;
       batch.SetLease(lease);
       batch.Finish();
       return false;
     }
+    if (keys.size() > 1) ahead.BeforeRead();
     uint64_t bytes = kDeletedKeyOverhead;
     for (const Batch::Deleted& deleted : batch.DeleteRange(KeyRange::FromRequest(key, {}))) {
       bytes += deleted.key.size() + deleted.record->value_bytes();

@@ -108,6 +108,9 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
       source.NewIterator(range, descending ? Direction::kDescending : Direction::kAscending);
   int64_t count_in_range = 0;
   int64_t taken = 0;
+  const auto add = std::bind_front(&ResponseBuilder::Add, &builder);
+  std::optional<ValueReader> values =
+      request.keys_only() ? std::nullopt : source.NewValueReader(add);
   while (iterator.Next()) {
     ++count_in_range;
     if (filtered && !MatchesFilters(request, iterator.record())) continue;
@@ -115,12 +118,14 @@ absl::Status AnswerByKey(const ReadSource& source, const RangeRequest& request,
       response.set_more(true);
       break;
     }
-    if (!request.keys_only() && !iterator.ReadValue()) break;
-    RETURN_IF_ERROR(source.Charge(BytesInResponse(request, iterator.key(), iterator.record())));
-    RETURN_IF_ERROR(builder.Add(iterator.key(), iterator.record()));
+    if (!request.keys_only() && !values && !iterator.ReadValue()) break;
+    const RecordView& record = iterator.record();
+    RETURN_IF_ERROR(source.Charge(BytesInResponse(request, iterator.key(), record)));
+    RETURN_IF_ERROR(values ? values->Add(iterator.key(), record) : add(iterator.key(), record));
     ++taken;
   }
   RETURN_IF_ERROR(iterator.status());
+  if (values) RETURN_IF_ERROR(values->Flush());
   if (response.more()) {
     ASSIGN_OR_RETURN(count_in_range, source.Count(range));
   }

@@ -37,6 +37,11 @@ class ReadSource {
   absl::StatusOr<KeyRecordPtr> GetWithoutValue(std::string_view key) const;
   KeyRecordPtr WithValue(KeyRecordPtr record) const;
   KeyIterator NewIterator(const KeyRange& range, Direction direction) const;
+  // Returns nullopt for a batch, whose iterators must load their own values.
+  std::optional<ValueReader> NewValueReader(ValueReader::Visit visit) const {
+    if (view_ == nullptr) return std::nullopt;
+    return view_->NewValueReader(std::move(visit));
+  }
   absl::StatusOr<int64_t> Count(const KeyRange& range) const;
   // Accounts for `bytes` more memory in the result (see View::WithMeter).
   absl::Status Charge(uint64_t bytes) const {

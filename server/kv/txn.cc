@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <compare>
+#include <span>
 #include <type_traits>
 #include <utility>
 #include <vector>
@@ -358,8 +359,14 @@ void DeleteRange(Batch& batch, const DeleteRangeRequest& request, ReplyBudget& b
   response.set_deleted(static_cast<int64_t>(deleted.size()));
   response.mutable_header()->set_revision(batch.read_revision());
   if (!request.prev_kv()) return;
-  for (const Batch::Deleted& each : deleted) {
+  std::span<const Batch::Deleted> rest = deleted;
+  ReadAhead ahead(batch.store(), [&rest](ReadAhead& upcoming) {
+    for (const Batch::Deleted& each : rest) upcoming.AddValue(ViewOf(*each.record));
+  });
+  for (; !rest.empty(); rest = rest.subspan(1)) {
+    const Batch::Deleted& each = rest.front();
     if (!budget.TakeKeyValue(each.key, *each.record)) return;
+    if (deleted.size() > 1 && !each.record->has_value()) ahead.BeforeRead();
     FillKeyValue(each.key, ViewOf(*batch.WithValue(each.record)), *response.add_prev_kvs());
   }
 }

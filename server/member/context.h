@@ -150,6 +150,8 @@ class NodeContext {
   ProcessHooks& process;
   const MemberOptions config;
   const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
+  const std::unique_ptr<Executor> read_ahead =
+      runtime.NewWorkQueue("read-ahead", ReadAhead::kThreads);
   const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
   const std::unique_ptr<Loop> loop = runtime.NewSequence("node");
 

@@ -198,6 +198,9 @@ class Database {
 
   // Returns the latest value, if any. It is meant for the writer, and does not cache data blocks.
   virtual absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const = 0;
+  // Loads the row into the caches and returns its latest value. Returns nullopt after an error,
+  // which it doesn't report to on_corruption, or if the database has no caches.
+  virtual std::optional<std::string> Prefetch(std::string_view /*key*/) const { return {}; }
   // Returns the value that would remain after a power loss now. The database must have no
   // write-ahead log.
   virtual absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const = 0;

@@ -760,6 +760,12 @@ class RocksDatabase : public Database {
     return value;
   }
 
+  std::optional<std::string> Prefetch(std::string_view key) const override {
+    std::string value;
+    if (!open_->db->Get(VerifiedRead(), open_->FamilyOf(key), key, &value).ok()) return {};
+    return value;
+  }
+
   absl::StatusOr<std::optional<std::string>> GetPersisted(std::string_view key) const override {
     rocksdb::ReadOptions options = VerifiedRead();
     options.read_tier = rocksdb::kPersistedTier;

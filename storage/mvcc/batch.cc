@@ -71,7 +71,7 @@ uint64_t MemoryToDelete(std::string_view key, const RecordView& record) {
          2 * (key.size() + value);
 }
 
-Batch::Batch(Mvcc& store) : store_(store) {
+Batch::Batch(Mvcc& store, ReadAhead* ahead) : store_(store), ahead_(ahead) {
   const MutexLock lock(store.state_mutex_);
   base_ = WithScanCache(store.data_, kBatchScanCacheBytes);
   state_ = store.state_;
@@ -82,6 +82,7 @@ Batch::Batch(Mvcc& store) : store_(store) {
 
 // Reads the key's record from the database, ignoring this batch's changes.
 KeyRecordPtr Batch::ReadBase(std::string_view key) const {
+  if (ahead_ != nullptr) ahead_->BeforeRead();
   absl::StatusOr<std::optional<std::string>> bytes = store_.database_->Get(CurrentKey(key));
   if (!Require(bytes.status()) || !*bytes) return nullptr;
   if (RecordView record; DecodeKeyRecord(**bytes, record)) return CopyKeyRecord(record);
@@ -107,6 +108,8 @@ KeyRecordPtr Batch::Get(std::string_view key) {
 }
 
 KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
+  if (record == nullptr || record->has_value()) return record;
+  if (ahead_ != nullptr) ahead_->BeforeRead();
   absl::StatusOr<KeyRecordPtr> complete = kv::WithValue(*base_, record);
   return Require(complete.status()) ? *std::move(complete) : std::move(record);
 }
@@ -351,7 +354,14 @@ void Batch::Finish() {
 absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
   std::vector<RevisionEvents> revisions;
   uint64_t previous_bytes = 0;
-  for (const Change& change : changes_) {
+  std::span<const Change> rest = changes_;
+  ReadAhead ahead(store_, [&rest](ReadAhead& upcoming) {
+    for (const Change& change : rest) {
+      if (change.previous != nullptr) upcoming.AddValue(ViewOf(*change.previous));
+    }
+  });
+  for (; !rest.empty(); rest = rest.subspan(1)) {
+    const Change& change = rest.front();
     if (revisions.empty() || revisions.back().revision != change.record->mod) {
       revisions.push_back({.revision = change.record->mod, .events = {}});
       previous_bytes = 0;
@@ -361,7 +371,8 @@ absl::StatusOr<std::vector<RevisionEvents>> Batch::Events() const {
     if (previous != nullptr && previous->mod == change.record->mod) {
       previous = VersionAt(change.key->second, change.record->mod - 1);
     }
-    ASSIGN_OR_RETURN(previous, WithPreviousValue(*base_, std::move(previous), previous_bytes));
+    ASSIGN_OR_RETURN(previous,
+                     WithPreviousValue(*base_, std::move(previous), previous_bytes, ahead));
     revisions.back().events.push_back(
         {.key = change.key->first, .record = change.record, .previous = std::move(previous)});
   }

@@ -139,6 +139,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
 
 Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, LoadedState loaded)
     : database_(std::move(database)),
+      read_ahead_(options.read_ahead),
       cache_bytes_(options.cache_bytes),
       cache_(options.cache_bytes, options.cache_hash),
       data_(std::move(loaded.data)),

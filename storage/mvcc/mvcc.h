@@ -29,6 +29,7 @@
 #include "storage/mvcc/key_record.h"
 #include "storage/mvcc/keys.h"
 #include "storage/mvcc/quotas.h"
+#include "storage/mvcc/read_ahead.h"
 #include "storage/mvcc/record_cache.h"
 #include "storage/mvcc/values.h"
 
@@ -248,6 +249,7 @@ class View {
        AppliedState state, Revision revision)
       : store_(std::move(store)), data_(std::move(data)), state_(state), revision_(revision) {}
 
+  absl::Status LoadPreviousValues(std::vector<RevisionEvents>& revisions) const;
   // Fills in KeyEvent::record, because history rows hold only the replaced versions. `revisions`
   // must include all events of its last revision.
   absl::Status FillNewRecords(std::vector<RevisionEvents>& revisions) const;
@@ -274,8 +276,10 @@ class View {
 // returns the error, and Commit fails. Not thread-safe.
 class Batch {
  public:
-  explicit Batch(Mvcc& store);
+  // If `ahead` is set, it is told about the batch's point reads, and must outlive the batch.
+  explicit Batch(Mvcc& store, ReadAhead* ahead = nullptr);
 
+  const Mvcc& store() const { return store_; }
   const absl::Status& status() const { return status_; }
   // Returns read.ok(). An error is saved in status(), which fails the whole batch.
   bool Require(const absl::Status& read) const {
@@ -382,6 +386,7 @@ class Batch {
   void EncodeChanges(Rows& rows) const;
 
   Mvcc& store_;
+  ReadAhead* const ahead_;
   mutable absl::Status status_;
   std::shared_ptr<const DatabaseView> base_;
   Revision base_revision_ = 0;
@@ -417,6 +422,7 @@ struct Footprint {
 struct MvccOptions {
   size_t cache_bytes = size_t{32} << 20;
   KeyedHash cache_hash = KeyedHash();  // Seed it randomly to prevent hash flooding by clients.
+  ReadAhead::Threads read_ahead = {};  // They must outlive all reads.
 };
 
 class Mvcc : public std::enable_shared_from_this<Mvcc> {
@@ -505,6 +511,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
 
  private:
   friend class Batch;
+  friend class ReadAhead;
   friend class View;
   // How far CompactStep has got with deleting the compacted history.
   struct Compaction {
@@ -540,6 +547,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::Status PersistCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
 
   const std::shared_ptr<Database> database_;
+  const ReadAhead::Threads read_ahead_;
   const size_t cache_bytes_;
   mutable RecordCache cache_;
   mutable PastCounts past_counts_;

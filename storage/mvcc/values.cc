@@ -8,7 +8,8 @@
 namespace kv {
 namespace {
 
-constexpr size_t kValuesAtOnce = 32;  // RocksDB would split a larger MultiGet anyway.
+constexpr size_t kValuesAtOnce = 32;       // RocksDB would split a larger MultiGet anyway.
+constexpr size_t kValuesWaitingMax = 512;  // How far ValueReader can read ahead.
 
 absl::Status CheckValue(const DatabaseView& data, std::optional<std::string_view> value,
                         const RecordView& record) {
@@ -33,29 +34,44 @@ absl::StatusOr<std::string> ReadValue(const DatabaseView& data, const RecordView
 }
 
 absl::Status ValueReader::Add(std::string_view key, const RecordView& record) {
-  if (record.has_value()) {
-    RETURN_IF_ERROR(Flush());  // Visit the earlier records first, to keep the order.
-    return visit_(key, record);
-  }
-  waiting_.emplace_back(key, record);
-  if (waiting_.size() < kValuesAtOnce) return absl::OkStatus();
+  if (record.has_value() && waiting_.empty()) return visit_(key, record);
+  waiting_.push_back({.key = std::string(key), .record = record, .value = {}});
+  if (record.has_value()) waiting_.back().value = record.value;
+  waiting_.back().record.value = {};
+  if (waiting_.size() < kValuesWaitingMax) return absl::OkStatus();
   return Flush();
 }
 
 absl::Status ValueReader::Flush() {
   if (waiting_.empty()) return absl::OkStatus();
-  std::vector<std::string> rows;
-  rows.reserve(waiting_.size());
-  for (const auto& [key, record] : waiting_) rows.push_back(ValueKey(record.mod, record.sub));
-  auto next = waiting_.begin();
-  absl::Status status = data_.GetMany(rows, [&](std::optional<std::string_view> value) {
-    auto& [key, record] = *next++;
-    RETURN_IF_ERROR(CheckValue(data_, value, record));
-    record.value = *value;
-    return visit_(key, record);
+  ReadAhead ahead(store_, [this](ReadAhead& upcoming) {
+    for (const Waiting& each : waiting_) upcoming.AddValue(each.record);
   });
-  waiting_.clear();
-  return status;
+  std::vector<std::string> rows;
+  // Start with small groups, to notice early if the values are on disk.
+  for (size_t group = 2; !waiting_.empty(); group = std::min(3 * group, kValuesAtOnce)) {
+    rows.clear();
+    for (auto each = waiting_.begin(); each != waiting_.end() && rows.size() < group; ++each) {
+      if (!each->value) rows.push_back(ValueKey(each->record.mod, each->record.sub));
+    }
+    ahead.BeforeRead(rows.size());
+    RETURN_IF_ERROR(data_.GetMany(rows, std::bind_front(&ValueReader::VisitNext, this)));
+  }
+  return absl::OkStatus();
+}
+
+// Visits the first waiting record with `value`, and then the complete records behind it.
+absl::Status ValueReader::VisitNext(std::optional<std::string_view> value) {
+  RETURN_IF_ERROR(CheckValue(data_, value, waiting_.front().record));
+  while (value) {
+    Waiting& next = waiting_.front();
+    next.record.value = *value;
+    RETURN_IF_ERROR(visit_(next.key, next.record));
+    waiting_.pop_front();
+    value =
+        waiting_.empty() ? std::nullopt : std::optional<std::string_view>(waiting_.front().value);
+  }
+  return absl::OkStatus();
 }
 
 absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr record) {
@@ -66,9 +82,10 @@ absl::StatusOr<KeyRecordPtr> WithValue(const DatabaseView& data, KeyRecordPtr re
 }
 
 absl::StatusOr<KeyRecordPtr> WithPreviousValue(const DatabaseView& data, KeyRecordPtr record,
-                                               uint64_t& bytes) {
+                                               uint64_t& bytes, ReadAhead& ahead) {
   if (record == nullptr || bytes >= kPreviousBytesMax) return record;
   bytes += record->out_of_line.bytes;
+  if (!record->has_value()) ahead.BeforeRead();
   return WithValue(data, std::move(record));
 }
 

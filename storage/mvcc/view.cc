@@ -212,7 +212,7 @@ KeyIterator View::NewIterator(const KeyRange& range, Direction direction) const 
 }
 
 ValueReader View::NewValueReader(ValueReader::Visit visit) const {
-  return ValueReader(*data_, std::move(visit));
+  return ValueReader(*store_, *data_, std::move(visit));
 }
 
 // Counts the keys in `range` one by one, and stops when the count reaches `most`.
@@ -373,15 +373,35 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(
     }
     // Versions that were replaced at the compacted revision are no longer available.
     if (row->was_live && at->revision > state_.compacted) {
-      ASSIGN_OR_RETURN(event.previous,
-                       WithPreviousValue(*data_, CopyKeyRecord(row->previous), previous_bytes));
+      event.previous = CopyKeyRecord(row->previous);
+      // Count the value that LoadPreviousValues will read.
+      if (previous_bytes < kPreviousBytesMax) bytes += row->previous.out_of_line.bytes;
+      previous_bytes += row->previous.out_of_line.bytes;
     }
     bytes += BytesOf(event) + row->value_bytes;
     revisions.back().events.push_back(std::move(event));
   }
   RETURN_IF_ERROR(cursor->status());
+  RETURN_IF_ERROR(LoadPreviousValues(revisions));
   if (!revisions.empty()) RETURN_IF_ERROR(FillNewRecords(revisions));
   return revisions;
+}
+
+absl::Status View::LoadPreviousValues(std::vector<RevisionEvents>& revisions) const {
+  ReadAhead ahead(*store_, [&revisions](ReadAhead& upcoming) {
+    for (const RevisionEvents& revision : revisions) {
+      for (const KeyEvent& event : revision.events) {
+        if (event.previous != nullptr) upcoming.AddValue(ViewOf(*event.previous));
+      }
+    }
+  });
+  for (RevisionEvents& revision : revisions) {
+    uint64_t bytes = 0;
+    for (KeyEvent& event : revision.events) {
+      ASSIGN_OR_RETURN(event.previous, WithPreviousValue(*data_, event.previous, bytes, ahead));
+    }
+  }
+  return absl::OkStatus();
 }
 
 // Fills KeyEvent::record, which history rows do not store. Walks backwards: an event's record is
@@ -393,6 +413,13 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
     KeyEvent* event = nullptr;  // The key's last event in the revision where it was last visited.
   };
   std::map<std::string_view, Later> keys;
+  ReadAhead ahead(*store_, [&revisions](ReadAhead& upcoming) {
+    for (auto revision = revisions.rbegin(); revision != revisions.rend(); ++revision) {
+      for (auto event = revision->events.rbegin(); event != revision->events.rend(); ++event) {
+        if (event->record == nullptr) upcoming.AddKey(event->key, /*with_value=*/true);
+      }
+    }
+  });
   for (auto revision = revisions.rbegin(); revision != revisions.rend(); ++revision) {
     for (auto event = revision->events.rbegin(); event != revision->events.rend(); ++event) {
       const auto [key, is_last_event] = keys.try_emplace(event->key);
@@ -406,6 +433,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
       }
       if (event->record == nullptr) {
         if (is_last_event) {
+          ahead.BeforeRead();
           ASSIGN_OR_RETURN(event->record, final_view.Get(event->key));
         } else {
           ASSIGN_OR_RETURN(event->record, WithValue(*data_, later.replaced));

@@ -50,6 +50,7 @@ class MachineFixture {
   KvStore& store() { return machine_->store(); }
   KvBackend& backend() { return machine_->backend(); }
   const KvStateMachineOptions& options() const { return options_; }
+  KvStateMachineOptions& options() { return options_; }  // Changes take effect at the next Open.
   const std::string& path() const { return directory_.path(); }
   const std::vector<EntryPtr>& entries() const { return entries_; }
 

@@ -1,5 +1,6 @@
 #include "server/api/limits/read_scheduler.h"
 
+#include <algorithm>
 #include <condition_variable>
 
 #include "absl/time/time.h"
@@ -9,11 +10,10 @@
 namespace kv::api {
 namespace {
 
-// The maximum number of point reads posted to the pool at once. This limits how long probes and
-// watchers, which share the pool, have to wait.
-constexpr int kPointTasksMax = 16;
-
 constexpr absl::Duration kLongReadThreshold = absl::Milliseconds(2);
+// The slots for long reads. Any client may take the shared ones, while the rest are reserved for
+// clients that hold none.
+constexpr size_t kSlotsPerRunningRead = 11;
 constexpr size_t kSharedSlotsPerRunningRead = 4;
 constexpr absl::Duration kTimeSlice = absl::Milliseconds(10);
 constexpr absl::Duration kMemoryPollInterval = absl::Milliseconds(5);
@@ -47,6 +47,22 @@ struct ReadScheduler::Read : std::enable_shared_from_this<Read> {
   std::condition_variable wake;
 };
 
+ReadScheduler::Limits ReadScheduler::Limits::For(uint64_t processors, size_t memory_bytes) {
+  // A running read holds a page, a scan cache and RocksDB's blocks before it is charged for them.
+  // Keep that within a quarter of the budget.
+  constexpr size_t kBudgetBytesPerRead = 16 * kLongReadBytes;
+  const size_t affordable = memory_bytes / kBudgetBytesPerRead;
+  // Leave one CPU for the event loops, so that range reads can't starve writes. A read that waits
+  // for the disk holds less memory, and 16 of them saturate a typical cloud volume.
+  return {.running_max = std::max<size_t>(std::min<size_t>(processors - 1, affordable), 2),
+          .disk_reads_max = std::clamp<size_t>(2 * affordable, 4, 16)};
+}
+
+int ReadScheduler::Limits::long_pool_threads() const {
+  // A paused read keeps its thread, so each slot needs one.
+  return static_cast<int>((kSlotsPerRunningRead + 1) * running_max + disk_reads_max);
+}
+
 void ReadScheduler::Post(Request request, Task task) {
   Enqueue(std::make_shared<Read>(std::move(request), std::move(task)));
 }
@@ -64,7 +80,8 @@ void ReadScheduler::Enqueue(ReadPtr read) {
       [](const ReadPtr& each) { return !each->paused && !each->request.client_waits(); });
   queue.Push({std::move(read), connection, /*cost=*/1, bytes});
   if (!is_point) return Dispatch();
-  if (point_tasks_ == kPointTasksMax) return;
+  // Post no more than the pool can run, so that probes and watchers don't queue behind them.
+  if (point_tasks_ == parts_.limits.point_pool_threads()) return;
   ++point_tasks_;
   parts_.point_pool->Post([this] { RunPointRead(); });
 }
@@ -116,11 +133,16 @@ bool ReadScheduler::Execute(Read& read) {
 }
 
 void ReadScheduler::RunLongRead(ReadPtr read) {
+  const uint64_t sleeps = parts_.runtime->ThreadSleeps();
   const bool answered = Execute(*read);
+  // A long read also sleeps while it is paused, so only a short one is evidence of a slow disk.
+  const bool waited = !read->known_long && parts_.runtime->ThreadSleeps() != sleeps;
   if (answered) read->task = nullptr;  // Frees what the read holds before the next one begins.
   {
     const MutexLock lock(mutex_);
     --running_;
+    if (waited && disk_reads_ < parts_.limits.disk_reads_max) ++disk_reads_;
+    if (!waited && disk_reads_ > 0) --disk_reads_;
     std::erase(slots_, read.get());
     if (growing_read_ == read.get()) growing_read_ = nullptr;
     ready_.Defer(read->request.connection);
@@ -129,10 +151,20 @@ void ReadScheduler::RunLongRead(ReadPtr read) {
   if (!answered) Enqueue(std::move(read));
 }
 
+// A point read is never paused. Many run at once, though, so a large one moves to the backlog if
+// memory is short.
+bool ReadScheduler::ContinuePointRead(Read& read, std::optional<size_t> bytes) {
+  if (read.known_long || bytes.value_or(0) < kLongReadBytes) return true;
+  read.bytes = *bytes;
+  read.stopped = read.CausesMemoryPressure();
+  if (!read.stopped) read.held.Resize(read.bytes);
+  return !read.stopped;
+}
+
 // Implements ShouldContinue. Blocks while the read is paused.
 bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   if (read.stopped || !read.request.client_waits()) return false;
-  if (read.request.kind == Kind::kPoint) return true;
+  if (read.request.kind == Kind::kPoint) return ContinuePointRead(read, bytes);
   read.bytes = bytes.value_or(read.bytes);
   ++read.checks;
   const bool is_first_check = read.checks == 1;
@@ -163,6 +195,7 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
   read.paused = true;
   if (!stopped_) ready_.Push({read.shared_from_this(), {read.request.connection.client, &read}});
   --running_;
+  if (disk_reads_ > 0) --disk_reads_;  // Long reads must not inherit the extra turns.
   Dispatch();
   while (read.paused && !stopped_) mutex_.Await(read.wake);
   if (read.paused) {  // Woken by Stop, not by Dispatch.
@@ -175,7 +208,7 @@ bool ReadScheduler::Continue(Read& read, std::optional<size_t> bytes) {
 }
 
 void ReadScheduler::Dispatch() {
-  while (running_ < parts_.running_max) {
+  while (MayRunAnother()) {
     std::optional<ReadPtr> next = TakeNext();
     if (!next) break;
     ++running_;
@@ -191,8 +224,7 @@ void ReadScheduler::Dispatch() {
         [this, next = *std::move(next)]() mutable { RunLongRead(std::move(next)); });
   }
   // Nothing notifies the scheduler when memory is freed, so it polls.
-  const bool waits_for_memory =
-      running_ < parts_.running_max && (!ready_.empty() || !backlog_.empty());
+  const bool waits_for_memory = MayRunAnother() && (!ready_.empty() || !backlog_.empty());
   if (!waits_for_memory || poll_posted_) return;
   poll_posted_ = true;
   parts_.point_pool->PostAfter(kMemoryPollInterval, [this] {
@@ -226,9 +258,9 @@ bool ReadScheduler::MayBegin(const Read& read) const {
     if (other->request.connection.client == own.client) ++client_slots;
     if (other->request.connection == own) ++connection_slots;
   }
-  const size_t slots = client_slots == 0 ? kThreadsPerRunningRead - 1 : kSharedSlotsPerRunningRead;
-  const bool has_slot =
-      slots_.size() < slots * parts_.running_max && connection_slots < parts_.running_max;
+  const size_t slots = client_slots == 0 ? kSlotsPerRunningRead : kSharedSlotsPerRunningRead;
+  const bool has_slot = slots_.size() < slots * parts_.limits.running_max &&
+                        connection_slots < parts_.limits.running_max;
   return (has_slot || read.request.kind == Kind::kPoint) && read.held.MayRespond(read.bytes) &&
          MayGrow(read);
 }

@@ -13,6 +13,9 @@
 //             │                                   ▲
 //             └ no slot, or no room ──▶ backlog ──┘
 //
+// The number of running reads is normally limited by the CPUs. That limit rises while short reads
+// wait for the disk, because they then leave their CPUs idle.
+//
 // A read that moves to the backlog discards its partial result and restarts later, at most once.
 // The backlog gets only every other turn, so short reads don't wait for it to drain. Time slices
 // never expire in the simulation, where time stands still during a task.
@@ -68,17 +71,23 @@ struct ShouldContinue {
 // Thread-safe. Call Stop, then stop both pools, then destroy the scheduler.
 class ReadScheduler {
  public:
-  // The threads that `long_pool` needs for each of the `running_max` reads. A paused read keeps its
-  // thread, so there are four for the slots that any client may take, seven for the slots reserved
-  // for clients that hold none, and one for a short read.
-  static constexpr int kThreadsPerRunningRead = 12;
   static constexpr size_t kLongReadBytes = size_t{1} << 20;
+
+  struct Limits {
+    // Returns the limits for a member with this many CPUs and this client memory budget.
+    static Limits For(uint64_t processors, size_t memory_bytes);
+    int point_pool_threads() const { return static_cast<int>(disk_reads_max); }
+    int long_pool_threads() const;
+
+    size_t running_max = 1;      // How many reads on the long pool may use a CPU at once.
+    size_t disk_reads_max = 16;  // How many reads may wait for the disk at once, in each pool.
+  };
 
   struct Parts {
     Runtime* runtime = nullptr;
-    Executor* point_pool = nullptr;  // The pool may be shared with other work.
-    Executor* long_pool = nullptr;   // It needs kThreadsPerRunningRead * running_max threads.
-    size_t running_max = 1;          // The maximum number of unpaused reads on `long_pool`.
+    Executor* point_pool = nullptr;  // It may run other work too.
+    Executor* long_pool = nullptr;
+    Limits limits = {};
   };
   explicit ReadScheduler(Parts parts) : parts_(parts) {}
 
@@ -141,6 +150,10 @@ class ReadScheduler {
   bool Execute(Read& read);
   void RunLongRead(ReadPtr read);
   bool Continue(Read& read, std::optional<size_t> bytes);
+  static bool ContinuePointRead(Read& read, std::optional<size_t> bytes);
+  bool MayRunAnother() const KV_LOCKED {
+    return running_ < parts_.limits.running_max + disk_reads_;
+  }
   void Dispatch() KV_LOCKED;
   std::optional<ReadPtr> TakeNext() KV_LOCKED;
   bool MayBegin(const Read& read) const KV_LOCKED;
@@ -162,6 +175,7 @@ class ReadScheduler {
   bool backlog_is_next_ ABSL_GUARDED_BY(mutex_) = false;
   bool poll_posted_ ABSL_GUARDED_BY(mutex_) = false;  // A timer will call Dispatch.
   size_t running_ ABSL_GUARDED_BY(mutex_) = 0;
+  size_t disk_reads_ ABSL_GUARDED_BY(mutex_) = 0;     // How many may run on top of running_max.
   std::vector<Read*> slots_ ABSL_GUARDED_BY(mutex_);  // The long reads that are running or paused.
   // Under memory pressure, only this read may grow. Otherwise several reads could fill the budget
   // before any of them has a complete response to send.

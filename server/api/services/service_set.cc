@@ -14,9 +14,10 @@ using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of 
 
 // How often the cached disk usage, database size and membership are updated.
 constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
-// There may be more threads than CPUs, because they mostly wait for the disk.
-constexpr int kPointReadThreads = 4;
-constexpr int kLongReadsRunning = 2;
+
+ReadScheduler::Limits ReadLimits(const Options& options) {
+  return ReadScheduler::Limits::For(options.processors, options.http.memory_bytes_max);
+}
 
 const google::protobuf::ServiceDescriptor* FindService(const std::string& name) {
   // One reference per .proto file keeps the linker from dropping its descriptors.
@@ -38,13 +39,13 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
     : options_(options),
       parts_(parts),
       environment_(std::move(environment)),
-      point_pool_(parts.runtime->NewWorkQueue("point-read", kPointReadThreads)),
-      long_pool_(parts.runtime->NewWorkQueue(
-          "read", ReadScheduler::kThreadsPerRunningRead * kLongReadsRunning)),
+      point_pool_(
+          parts.runtime->NewWorkQueue("point-read", ReadLimits(options).point_pool_threads())),
+      long_pool_(parts.runtime->NewWorkQueue("read", ReadLimits(options).long_pool_threads())),
       reads_({.runtime = parts.runtime,
               .point_pool = point_pool_.get(),
               .long_pool = long_pool_.get(),
-              .running_max = kLongReadsRunning}),
+              .limits = ReadLimits(options)}),
       context_(options_, *parts.runtime, *parts.replica, *parts.store, *point_pool_),
       hub_(parts.runtime, parts.store, point_pool_.get(), environment_.watch),
       compactor_(options.auto_compaction),

@@ -20,11 +20,12 @@
 namespace kv::api {
 namespace {
 
-// Real threads, and a clock that the test sets.
+// Real threads, with a clock and sleep counts that the test sets.
 class ClockRuntime final : public Runtime {
  public:
   absl::Duration Uptime() override { return absl::Milliseconds(milliseconds.load()); }
   uint64_t Random() override { return threads_.Random(); }
+  uint64_t ThreadSleeps() override { return sleeps; }
   std::unique_ptr<Loop> NewLoop(std::string_view name, LoopOptions options) override {
     return threads_.NewLoop(name, std::move(options));
   }
@@ -33,16 +34,19 @@ class ClockRuntime final : public Runtime {
   }
 
   std::atomic<int64_t> milliseconds = 0;
+  static inline thread_local uint64_t sleeps = 0;
 
  private:
   ThreadRuntime threads_;
 };
 
-// A scheduler that runs one long read at a time.
 struct Reads {
-  explicit Reads(Runtime* runtime)
-      : pool(runtime->NewWorkQueue("read", ReadScheduler::kThreadsPerRunningRead)),
-        scheduler({.runtime = runtime, .point_pool = pool.get(), .long_pool = pool.get()}) {}
+  explicit Reads(Runtime* runtime, ReadScheduler::Limits limits = {})
+      : pool(runtime->NewWorkQueue("read", limits.long_pool_threads())),
+        scheduler({.runtime = runtime,
+                   .point_pool = pool.get(),
+                   .long_pool = pool.get(),
+                   .limits = limits}) {}
   ~Reads() {
     scheduler.Stop();
     pool->Stop();
@@ -84,6 +88,77 @@ constexpr size_t kMib = 1 << 20;
 
 void Await(const std::function<bool()>& condition) {
   while (!condition()) std::this_thread::yield();
+}
+
+// Posts reads that block until `expected` of them run at once, and fails if more than that begin.
+void CheckParallelism(Reads& reads, ReadScheduler::Kind kind, int expected) {
+  std::atomic<int> begun = 0;
+  std::latch release(1);
+  const int answered = reads.answered;
+  for (int i = 0; i < 2 * expected; ++i) {
+    reads.Post({.kind = kind, .connection = {}, .client_waits = {}}, [&](const ShouldContinue&) {
+      ++begun;
+      release.wait();
+    });
+  }
+  Await([&] { return begun >= expected; });
+  std::latch pool_ran(1);  // The pool has now started everything that the scheduler gave it.
+  reads.pool->Post([&] { pool_ran.count_down(); });
+  pool_ran.wait();
+  CHECK(begun == expected);
+  release.count_down();
+  Await([&] { return reads.answered == answered + 2 * expected; });
+}
+
+TEST_CASE("the number of running range reads follows the CPUs, within the memory budget") {
+  using Limits = ReadScheduler::Limits;
+  CHECK(Limits::For(1, 512 * kMib).running_max == 2);
+  CHECK(Limits::For(64, 512 * kMib).running_max == 32);
+  CHECK(Limits::For(64, 64 * kMib).running_max == 4);
+  CHECK(Limits::For(1, 128 * kMib).disk_reads_max == 16);
+  CHECK(Limits::For(64, 16 * kMib).disk_reads_max == 4);
+  ClockRuntime runtime;
+  for (const int processors : {4, 8, 32}) {
+    Reads reads(&runtime, Limits::For(static_cast<uint64_t>(processors), 512 * kMib));
+    CheckParallelism(reads, ReadScheduler::Kind::kLong, processors - 1);
+  }
+}
+
+TEST_CASE("point reads wait for the disk in parallel, even on one CPU") {
+  ClockRuntime runtime;
+  Reads reads(&runtime);
+  CheckParallelism(reads, ReadScheduler::Kind::kPoint, 16);
+}
+
+TEST_CASE("more range reads run while they wait for the disk, and fewer again afterwards") {
+  ClockRuntime runtime;
+  Reads reads(&runtime);
+  const auto run_reads = [&reads](uint64_t sleeps) {
+    const int answered = reads.answered;
+    for (int i = 0; i < 100; ++i) {
+      reads.Post(0, [sleeps](const ShouldContinue&) { ClockRuntime::sleeps += sleeps; });
+    }
+    Await([&] { return reads.answered == answered + 100; });
+  };
+  run_reads(/*sleeps=*/1);
+  CheckParallelism(reads, ReadScheduler::Kind::kLong, 1 + 16);
+  run_reads(/*sleeps=*/0);
+  CheckParallelism(reads, ReadScheduler::Kind::kLong, 1);
+}
+
+TEST_CASE("a large point read restarts in the backlog if memory is short") {
+  const auto budget = std::make_shared<MemoryBudget>(16 * kMib);
+  const Caller caller(budget);
+  ClockRuntime runtime;
+  Reads reads(&runtime);
+  for (const size_t bytes : {2 * kMib, 9 * kMib}) {
+    std::vector<bool> continued;
+    const int answered = reads.answered;
+    reads.Post(caller.request(ReadScheduler::Kind::kPoint),
+               [&](const ShouldContinue& wanted) { continued.push_back(wanted.Hold(bytes)); });
+    Await([&] { return reads.answered > answered; });
+    CHECK(continued == (bytes > 8 * kMib ? std::vector{false, true} : std::vector{true}));
+  }
 }
 
 TEST_CASE("a long read pauses for another connection") {

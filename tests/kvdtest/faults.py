@@ -1,11 +1,13 @@
 """Faults of disks, processors and clocks."""
 
 import contextlib
+import os
 import signal
 import subprocess
 import threading
 
 from kvdtest.environment import ROOT
+from kvdtest.users import Client
 
 
 def preload(name, folder):
@@ -73,3 +75,18 @@ def starved(member):
     finally:
         ended.set()
         thread.join()
+
+
+def start_with_values_in_files(cluster, count):
+    """Stores the keys 0, 1, ... so that a put with ignore_value reads the disk. Returns the DiskFaults."""
+    disks = start_with_disk_faults(cluster)
+    for number in range(count):
+        Client(cluster.members[0]).do("KV/Put", key=str(number), value=os.urandom(20_000))
+    for member in cluster.members:
+        cluster.kvctl("snapshot", "save", str(member.folder / "flushed"), endpoints=member.endpoint)
+    for member in cluster.members:
+        member.kill()
+    for disk in disks.values():
+        disk.start_member()
+    cluster.await_healthy()
+    return disks

@@ -1,13 +1,12 @@
 """The leadership leaves a slow member and follows the priorities. A slow member sheds its clients."""
 
-import os
 import re
 import time
 
 import pytest
 
 from kvdtest.cluster import await_condition, fetch, with_mounts
-from kvdtest.faults import start_with_disk_faults, starved
+from kvdtest.faults import start_with_disk_faults, start_with_values_in_files, starved
 from kvdtest.grpc_client import GOAWAY, Connection
 from kvdtest.programs import alias
 from kvdtest.protos import etcd
@@ -150,21 +149,6 @@ def test_a_member_without_a_leader_sheds_its_clients_and_keeps_their_watches(clu
             member.start()
         await_condition("a put", lambda: cluster.kvctl("put", "watched", "v", check=False).returncode == 0)
         assert watch.read_answer().events
-
-
-def start_with_values_in_files(cluster, count):
-    """Stores the keys 0, 1, ... so that a put with ignore_value reads the disk. Returns the DiskFaults."""
-    disks = start_with_disk_faults(cluster)
-    for number in range(count):
-        Client(cluster.members[0]).do("KV/Put", key=str(number), value=os.urandom(20_000))
-    for member in cluster.members:
-        cluster.kvctl("snapshot", "save", str(member.folder / "flushed"), endpoints=member.endpoint)
-    for member in cluster.members:
-        member.kill()
-    for disk in disks.values():
-        disk.start_member()
-    cluster.await_healthy()
-    return disks
 
 
 def problems_for(client):

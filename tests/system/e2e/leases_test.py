@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from kvdtest.cluster import Cluster, await_condition
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.faults import start_with_values_in_files
 from kvdtest.grpc_client import DATA, END_STREAM, envelope, frame
 from kvdtest.protos import etcd
 from kvdtest.slow_link import distant_cluster
@@ -193,6 +194,25 @@ def test_leases_and_their_keys_survive_the_crash_of_all_members(cluster):
     await_condition("the short lease to expire", lambda: look(cluster)["count"] == 1)
     assert left(cluster, lease) > 2900
     assert "attached keys([k1])" in cluster.kvctl("lease", "timetolive", lease, "--keys").stdout
+
+
+def test_a_lagging_member_reports_the_ttl_of_the_lease_whose_keys_it_lists(new_cluster):
+    cluster = new_cluster(3)
+    disks = start_with_values_in_files(cluster, 1)
+    leader = cluster.leader()
+    follower = next(member for member in cluster.members if member is not leader)
+    client = Client(leader)
+    client.do("Lease/LeaseGrant", ID=7, TTL=9000)
+    cluster.await_caught_up()
+    disks[follower].begin("hanging-values")
+    client.do("KV/Put", key="0", ignore_value=True)
+    with Client(follower).open("Lease/LeaseTimeToLive", {"ID": 7, "keys": True}) as asked:
+        client.do("Lease/LeaseRevoke", ID=7)
+        client.do("Lease/LeaseGrant", ID=7, TTL=600)
+        client.do("KV/Put", key="new", lease=7)
+        disks[follower].end("hanging-values")
+        answer = asked.read_answer()
+    assert answer.TTL <= answer.grantedTTL
 
 
 def test_put_with_a_ttl_leaves_a_lease_only_if_it_succeeds(new_cluster):

@@ -1,6 +1,7 @@
 #include "server/api/services/lease/lease_service.h"
 
 #include <algorithm>
+#include <atomic>
 #include <deque>
 #include <functional>
 #include <memory>
@@ -273,6 +274,45 @@ absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& cal
   });
 }
 
+struct ReadWithTimeLeft {
+  ReadResult read;
+  std::optional<LeaseResult> time_left;  // If set, it is a recent answer from the leader.
+};
+
+// Waits until this member is up to date. Meanwhile it asks the leader for the lease's remaining
+// time, which saves a round trip unless either of the two is slow.
+void ReadAndAskTimeLeft(const LeaseService::Parts& parts, int64_t id, absl::Duration timeout,
+                        absl::AnyInvocable<void(ReadWithTimeLeft) &&> done) {
+  static constexpr absl::Duration kAnswerAgeMax = absl::Milliseconds(500);
+  struct Join {
+    void Arrive() {
+      if (--awaited > 0) return;
+      if (runtime->Uptime() - began > kAnswerAgeMax) results.time_left.reset();
+      std::move(done)(std::move(results));
+    }
+    Runtime* runtime = nullptr;
+    absl::Duration began;
+    absl::AnyInvocable<void(ReadWithTimeLeft) &&> done;
+    ReadWithTimeLeft results;
+    std::atomic<int> awaited = 1;
+  };
+  const auto join = std::make_shared<Join>();
+  join->runtime = &parts.runtime;
+  join->began = parts.runtime.Uptime();
+  join->done = std::move(done);
+  if (parts.replica.leader() != 0) {
+    ++join->awaited;
+    parts.leases.TimeLeft({id}, std::min(timeout, kAnswerAgeMax), [join](LeaseResult time_left) {
+      if (time_left.error == ReplicaError::kNone) join->results.time_left = std::move(time_left);
+      join->Arrive();
+    });
+  }
+  parts.replica.Read(timeout, [join](ReadResult read) {
+    join->results.read = read;
+    join->Arrive();
+  });
+}
+
 // `continues` means that an earlier command for this revoke has deleted only some of the keys.
 std::string RevokeCommand(const etcdserverpb::LeaseRevokeRequest& request, bool continues) {
   constexpr auto kKind = kvd::internal::LEASE_REVOKE;
@@ -417,22 +457,26 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
     const Call& call, etcdserverpb::LeaseTimeToLiveRequest request) {
   const int64_t id = request.id();
   const absl::Duration timeout = parts_.context.TimeoutFor(call);
-  const ReadResult read =
-      co_await Await<ReadResult>([&](auto done) { parts_.replica.Read(timeout, std::move(done)); });
-  if (call.phases != nullptr) call.phases->Add(read.phases);
-  CO_RETURN_IF_ERROR(ToStatus(read.error));
+  const std::optional<Lease> before = parts_.store.mvcc()->FindLease(id);
+  ReadWithTimeLeft results = co_await Await<ReadWithTimeLeft>(
+      [&](auto done) { ReadAndAskTimeLeft(parts_, id, timeout, std::move(done)); });
+  if (call.phases != nullptr) call.phases->Add(results.read.phases);
+  CO_RETURN_IF_ERROR(ToStatus(results.read.error));
   CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckAuthenticated());
   std::optional<int64_t> seconds;  // Empty for an unknown lease.
   const std::optional<Lease> applied = parts_.store.mvcc()->FindLease(id);
   if (applied && IsOpenTtlLease(*applied)) {
     // The lease is shared by keys with a TTL (kv/ttl_leases.h), and its countdown hasn't started.
-    // Don't ask the leader, which may not have applied the put that created the lease yet.
+    // Ignore the leader, which may not have applied the put that created the lease yet.
     seconds = applied->ttl;
   } else {
-    const LeaseResult remaining = co_await Await<LeaseResult>(
-        [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
-    CO_RETURN_IF_ERROR(ToStatus(remaining.error));
-    seconds = remaining.seconds.front();
+    // If the lease has changed, the leader may have answered for its earlier state.
+    if (!results.time_left || applied != before) {
+      results.time_left = co_await Await<LeaseResult>(
+          [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
+    }
+    CO_RETURN_IF_ERROR(ToStatus(results.time_left->error));
+    seconds = results.time_left->seconds.front();
   }
   ReadScheduler::Request read_request = ReadScheduler::Long(call);
   if (!request.keys() || !seconds) read_request.kind = ReadScheduler::Kind::kPoint;

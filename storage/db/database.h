@@ -244,8 +244,8 @@ class Database {
   virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
   virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.
-  // Starts a background compaction once cursor seeks have cost more than compacting would. Skips
-  // the history column family. Call it about once a second. May block while one file is compacted.
+  // Starts a background flush or compaction once cursor seeks have cost more than it would. Ignores
+  // seeks in the history. Call it about once a second. May block while one file is compacted.
   virtual absl::Status CompactForReads() { return absl::OkStatus(); }
 };
 

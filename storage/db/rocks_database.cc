@@ -72,6 +72,9 @@ constexpr int kLevel0FilesTrigger = 24;
 // compaction will. LevelDB's `allowed_seeks` works the same way.
 constexpr size_t kLevel0FilesForReads = 4;
 constexpr uint64_t kBytesPerSeek = 64;
+constexpr uint64_t kRowsForFlushMin = 4096;  // FlushForReads doesn't create smaller files.
+// Each flush adds a history file, and those are never merged. So FlushForReads stops at this many.
+constexpr size_t kHistoryFilesForFlushMax = 32;
 // A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
 // this size lowers the level-0 compaction trigger until the database is closed.
 constexpr size_t kHugeKeyBytes = size_t{256} << 10;
@@ -242,6 +245,8 @@ struct OpenDatabase {
   std::shared_ptr<rocksdb::Cache> cache;
   EmptyRanges empty_ranges;
   std::atomic<uint64_t> seeks = 0;  // Cursor seeks in the default family, for CompactForReads.
+  // How many of the cursors' steps there had to seek, because a key had too many old versions.
+  std::atomic<uint64_t> reseeks = 0;
 
   static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 
@@ -514,7 +519,9 @@ class RocksCursor final : public Cursor {
     Open({std::string(lower), std::string(upper)});
   }
   ~RocksCursor() override {
-    if (!main_->range().lower.starts_with(kHistoryTable)) pinned_->database->seeks += seeks_;
+    if (main_->range().lower.starts_with(kHistoryTable)) return;
+    pinned_->database->seeks += seeks_;
+    if (reseeks_ > 0) pinned_->database->reseeks += reseeks_;
   }
 
   void Seek(std::string_view key) override {
@@ -587,6 +594,7 @@ class RocksCursor final : public Cursor {
     }
     if (valid_) key_ = row_->key().ToStringView();
     seeks_ += seeks_of_thread - seeks_before;
+    if (can_step && seeks_of_thread != seeks_before) ++reseeks_;
   }
   // Moves to the first row at or after `edge` or, going backwards, to the last row before it.
   void SeekPast(const std::string& edge, bool forwards) {
@@ -647,6 +655,7 @@ class RocksCursor final : public Cursor {
   size_t steps_ = 0;
   // The number of seeks. One seek counts once for each memtable, level-0 file and deeper level.
   uint64_t seeks_ = 0;
+  uint64_t reseeks_ = 0;  // See OpenDatabase::reseeks.
   // Where the next move starts. Forwards, it finds the first row at or after this key; backwards,
   // the last row before it.
   std::string edge_;
@@ -884,6 +893,7 @@ class RocksDatabase : public Database {
     if (open_->seeks == 0) return absl::OkStatus();
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(open_->families.front(), &files);
+    RETURN_IF_ERROR(FlushForReads(files.size));
     if (files.levels.front().files.size() < kLevel0FilesForReads) {
       open_->seeks = 0;
       return absl::OkStatus();
@@ -957,6 +967,18 @@ class RocksDatabase : public Database {
                      reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
     if (tail == file.tail && !file.was_truncated) return absl::OkStatus();
     return CorruptFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
+  }
+
+  // A memtable keeps every version of a key, and a flush drops the old ones. So flush once skipping
+  // them has cost more than the flush and the compaction that follows from it.
+  absl::Status FlushForReads(uint64_t file_bytes) {
+    const uint64_t rows = Property(rocksdb::DB::Properties::kNumEntriesActiveMemTable);
+    if (rows < kRowsForFlushMin) open_->reseeks = 0;
+    if (open_->reseeks <= rows + file_bytes / kBytesPerSeek) return absl::OkStatus();
+    open_->reseeks = 0;
+    rocksdb::ColumnFamilyMetaData history;
+    open_->db->GetColumnFamilyMetaData(open_->families.back(), &history);
+    return history.file_count < kHistoryFilesForFlushMax ? ReleaseBuffers() : absl::OkStatus();
   }
 
   bool CanCompact() const {

@@ -160,6 +160,37 @@ TEST_CASE_METHOD(AgingStore, "a list does not pass all old versions of its keys"
   CHECK(StepsOf([&] { List(store->Latest(), Direction::kAscending); }) < kFewSteps);
 }
 
+TEST_CASE_METHOD(AgingStore, "old versions are flushed away when lists skip them, and not before") {
+  for (int version = 0; version < 300; ++version) Apply(PutItems(20));
+  const auto steps_of_a_list = [&] {
+    return StepsOf([&] { REQUIRE(List(store->Latest(), Direction::kAscending).size() == 20); });
+  };
+  for (int list = 0; list < 10; ++list) {
+    CHECK(steps_of_a_list() > 100);
+    RequireOk(store->Reclaim(Mvcc::Space::kEnough));
+  }
+  CHECK(store->DurableState().value().revision == 1);
+  // RocksDB flushes in the background. The deadline only ends a test that has failed.
+  const absl::Time deadline = absl::Now() + absl::Minutes(2);
+  while (steps_of_a_list() > 50 && absl::Now() < deadline)
+    RequireOk(store->Reclaim(Mvcc::Space::kEnough));
+  CHECK(steps_of_a_list() <= 50);
+}
+
+TEST_CASE_METHOD(AgingStore, "lists can't make a store flush until it has countless files") {
+  for (int file = 0; file < 40; ++file) {
+    Apply(PutItems(20));
+    RequireOk(store->Flush());
+  }
+  const Revision flushed = store->DurableState().value().revision;
+  for (int version = 0; version < 300; ++version) Apply(PutItems(20));
+  for (int list = 0; list < 3000; ++list) {
+    List(store->Latest(), Direction::kAscending);
+    if (list % 100 == 0) RequireOk(store->Reclaim(Mvcc::Space::kEnough));
+  }
+  CHECK(store->DurableState().value().revision == flushed);
+}
+
 TEST_CASE_METHOD(AgingStore, "files are merged when lists search them, and not before") {
   for (int file = 0; file < 20; ++file) {
     Apply(PutItems(100));

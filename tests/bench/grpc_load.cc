@@ -90,6 +90,11 @@ class Load {
       for (int watcher = stream; watcher < watch.watchers; watcher += watch.streams) {
         etcdserverpb::WatchRequest request;
         request.mutable_create_request()->set_key(watch.key(watcher));
+        if (watch.all_keys) {
+          request.mutable_create_request()->set_key("k");
+          request.mutable_create_request()->set_range_end("l");
+          request.mutable_create_request()->set_prev_kv(true);
+        }
         connection.Send(id, request.SerializeAsString());
       }
     }

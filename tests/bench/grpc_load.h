@@ -25,6 +25,7 @@ struct WatchPlan {
   int streams = 1;      // Watch RPCs, over which the watchers are distributed evenly.
   int connections = 1;  // Connections for these RPCs alone.
   std::function<std::string(int watcher)> key;
+  bool all_keys = false;  // Ignore `key`, and watch all keys with prev_kv, as Kubernetes does.
 };
 
 struct Credentials {

@@ -42,10 +42,11 @@ struct Options {
   bool serializable = false;
   bool count_only = false;
   bool keys_only = false;
-  bool whole_range = false;  // Read all keys instead of one.
+  bool whole_range = false;      // Read all keys instead of one.
+  bool from_random_key = false;  // Read from a random key to the end.
   int64_t limit = 0;
   double reads = 0.9;
-  std::string watched = "others";  // Watch the keys that the load writes ("written"), or others.
+  std::string watched = "others";  // See --watched.
   std::string path;                // The method of `repeat`.
   std::string request_file;
 };
@@ -120,10 +121,8 @@ class Workload {
     if (options_.native) return NativeGet();
     etcdserverpb::RangeRequest range;
     range.set_key(Key());
-    if (options_.whole_range) {
-      range.set_key("k");
-      range.set_range_end("l");
-    }
+    if (options_.whole_range) range.set_key("k");
+    if (options_.whole_range || options_.from_random_key) range.set_range_end("l");
     range.set_limit(options_.limit);
     range.set_serializable(options_.serializable);
     range.set_count_only(options_.count_only);
@@ -208,6 +207,7 @@ int Measure(const std::string& name, Options& options) {
     return 1;
   }
   if (name == "lease-keepalive") GrantRenewedLease(options);
+  options.plan.watch.all_keys = options.watched == "all";
   options.plan.watch.key = [&options](int watcher) {
     const auto number = static_cast<uint64_t>(watcher);
     return options.watched == "written" ? KeyOf(options, 'k', number % options.key_space)
@@ -303,14 +303,16 @@ void AddOptions(CLI::App& app, Options& options) {
       ->check(CLI::Range(1, 10'000));
   app.add_option("--watch-conns", watch.connections, "Number of connections for these RPCs")
       ->check(CLI::Range(1, 10'000));
-  app.add_option("--watched", options.watched, "Watch the keys that the load writes, or others")
-      ->check(CLI::IsMember({"written", "others"}));
+  app.add_option("--watched", options.watched,
+                 "Watch single written keys, other keys, or all with prev_kv")
+      ->check(CLI::IsMember({"written", "others", "all"}));
 }
 
 // Call after the command's other options have been added.
 void AddNative(CLI::App& app, Options& options) {
   CLI::Option* native = app.add_flag("--native", options.native, "Use kvd.v1.KV, not the etcd API");
-  for (const char* name : {"--leased", "--count-only", "--keys-only", "--whole-range", "--limit"}) {
+  for (const char* name : {"--leased", "--count-only", "--keys-only", "--whole-range",
+                           "--from-random-key", "--limit"}) {
     if (CLI::Option* etcd_only = app.get_option_no_throw(name)) native->excludes(etcd_only);
   }
 }
@@ -360,6 +362,7 @@ int Main(int argc, char** argv) {
       command->add_flag("--count-only", options.count_only);
       command->add_flag("--keys-only", options.keys_only);
       command->add_flag("--whole-range", options.whole_range, "Read all keys instead of one");
+      command->add_flag("--from-random-key", options.from_random_key, "Read from a random key on");
       command->add_option("--limit", options.limit, "Maximum number of keys in a response");
     }
     if (std::string_view(name) == "put") {

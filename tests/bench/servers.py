@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import shutil
 import statistics
 import subprocess
@@ -21,6 +22,16 @@ PRODUCTION_HELP = "use TLS, a login and encrypted peers for each store, and turn
 
 def find_etcd():
     return shutil.which(os.path.expanduser(os.environ.get("KVD_ETCD") or "etcd"))
+
+
+def describe_machine(folder):
+    """Describes the hardware, and the file system of the data directories in `folder`."""
+    model = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") / (1 << 30)
+    command = ["df", "--output=fstype", folder or tempfile.gettempdir()]
+    file_system = subprocess.check_output(command, text=True).split()[-1]
+    cpus = f"{len(os.sched_getaffinity(0))} CPUs ({model[1] if model else os.uname().machine})"
+    return f"{cpus}, {memory:.0f} GiB of memory, Linux {os.uname().release}, {file_system}."
 
 
 class Servers:

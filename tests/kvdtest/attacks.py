@@ -209,19 +209,24 @@ def use_the_store(member):
     assert len(app.do("KV/Range", key="app/large").kvs[0].value) == 200_000
 
 
-@contextlib.contextmanager
-def memory_cgroup(name, limit):
-    """Yields the prefix for a command that the kernel kills if it exceeds `limit` bytes."""
+def memory_cgroup_path(name):
     lines = [line.split(":", 2) for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines()]
     version1 = [path for _, controllers, path in lines if controllers == "memory"]
     # In version 2, a group with processes can't have limited children, so this one goes to the top.
-    group = pathlib.Path(f"/sys/fs/cgroup/memory{version1[0]}" if version1 else "/sys/fs/cgroup") / name
+    return pathlib.Path(f"/sys/fs/cgroup/memory{version1[0]}" if version1 else "/sys/fs/cgroup") / name
+
+
+@contextlib.contextmanager
+def memory_cgroup(name, limit):
+    """Yields the prefix for a command that the kernel kills if it exceeds `limit` bytes."""
+    group = memory_cgroup_path(name)
     try:
         group.mkdir()
     except OSError:
         pytest.skip("cannot create a cgroup (needs root)")
     try:
-        (group / ("memory.limit_in_bytes" if version1 else "memory.max")).write_text(str(limit))
+        version1 = group / "memory.limit_in_bytes"
+        (version1 if version1.exists() else group / "memory.max").write_text(str(limit))
         yield ["sh", "-ec", f'echo $$ > {group}/cgroup.procs; exec "$@"', "-"]
     finally:
         group.rmdir()

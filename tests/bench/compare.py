@@ -18,7 +18,8 @@ import time
 import urllib.request
 
 from kvdtest.environment import BIN, clean_environment
-from servers import PRODUCTION_HELP, Servers, fill, find_etcd, steal, with_range
+from servers import PRODUCTION_HELP, Servers, describe_machine, fill, find_etcd, steal, with_range
+from timed_client import print_table
 
 UNAUTHENTICATED = "16"  # A gRPC status.
 KEYS = 100_000
@@ -35,7 +36,7 @@ def loads(seconds):
         ("put 100x10", "per_second", ["put", *wide]),
         ("put 1x1", "per_second", ["put", "--target=leader", *timed]),
         (
-            "put 4000/s open loop, p99",
+            "put 4000/s open loop, p99 in ms",
             "p99",
             ["put", "--rate=4000", "--conns=10", "--streams=100", "--target=leader", *timed],
         ),
@@ -429,7 +430,7 @@ def main():
     except KeyboardInterrupt:
         if not rounds:
             raise
-    report(rounds, options)
+    report(rounds, kinds, options)
 
 
 def report_cost(rounds):
@@ -445,25 +446,28 @@ def report_cost(rounds):
                 )
 
 
-def report(rounds, options):
-    names = list(rounds[0]["kvd"])
-    print(f"{options.members} members on one machine, {len(rounds)} interleaved rounds; medians [min..max]")
+def version_of(program):
+    return subprocess.check_output([program, "--version"], text=True).splitlines()[0].replace(" Version:", "")
+
+
+def report(rounds, kinds, options):
+    print(f"\n{' and '.join(version_of(program) for _, program in kinds)}.\n{describe_machine(options.dir)}")
+    print(f"{options.members} members and their clients on this machine. Medians [min..max] of {len(rounds)} rounds.")
     if options.production:
-        print("with TLS, a login and encrypted peers, and without polling")
-    print(f"{'load':38} {'kvd':>26} {'etcd':>26} {'kvd/etcd':>20} {'cpu us/op':>17}")
-    for name in names:
+        print("With TLS, authentication and encrypted peer traffic, and without busy polling.")
+    print("Figures are requests per second, unless a row says otherwise. 100x10 is 100 connections of 10 streams.")
+    lines = []
+    for name in rounds[0]["kvd"]:
         columns, cpu = [], []
         for kind in ("kvd", "etcd"):
-            values = [r[kind][name][0] for r in rounds if kind in r]
-            columns.append(with_range(values))
+            columns.append(with_range([r[kind][name][0] for r in rounds if kind in r]))
             spent = [r[kind][name][1] for r in rounds if kind in r and r[kind][name][1]]
             cpu.append(f"{statistics.median(spent):.1f}" if spent else "-")
         ratios = [r["kvd"][name][0] / r["etcd"][name][0] for r in rounds if "etcd" in r]
-        ratio = with_range(ratios)
-        print(f"{name:38} {columns[0]:>26} {columns[1]:>26} {ratio:>20} {' / '.join(cpu):>17}")
-        bad = [code for r in rounds for kind in r for code in r[kind][name][3] if code != "0"]
-        if bad:
-            print(f"  requests failed, with gRPC status {sorted(set(bad))}")
+        failed = sorted({code for r in rounds for kind in r for code in r[kind][name][3] if code != "0"})
+        warning = f" (**requests failed** with gRPC status {', '.join(failed)})" if failed else ""
+        lines.append([name + warning, *columns, with_range(ratios), " / ".join(cpu)])
+    print_table(["load", "kvd", "etcd", "kvd/etcd", "CPU µs per request, kvd / etcd"], lines)
     if options.tls or options.users or options.native:
         report_cost(rounds)
     if options.json:

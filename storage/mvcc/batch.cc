@@ -94,7 +94,9 @@ void Batch::Prefetch(std::span<const std::string_view> keys) const { store_.cach
 
 KeyRecordPtr Batch::Get(std::string_view key) {
   if (const auto at = pending_.find(key); at != pending_.end()) return NewestOf(at->second);
-  if (auto found = store_.cache_.Find(key)) return std::move(found->record);
+  if (auto found = store_.cache_.Find(key, RecordCache::Origin::kWriter)) {
+    return std::move(found->record);
+  }
   KeyRecordPtr record = ReadBase(key);
   if (record != nullptr && record->has_value()) {
     store_.cache_.Offer(key, record, base_revision_, RecordCache::Origin::kWriter);
@@ -117,7 +119,7 @@ KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
 PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
   const auto at = pending_.lower_bound(key);
   if (at != pending_.end() && at->first == key) return *at;
-  std::optional<RecordCache::Hit> found = store_.cache_.Find(key);
+  std::optional<RecordCache::Hit> found = store_.cache_.Find(key, RecordCache::Origin::kWriter);
   KeyRecordPtr base = found ? std::move(found->record) : ReadBase(key);
   return *pending_.emplace_hint(at, std::string(key),
                                 PendingKey{.base = std::move(base), .versions = {}});

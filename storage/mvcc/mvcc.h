@@ -501,6 +501,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // block for a flush and for the compaction of one file per column family. Pass kShort if disk
   // space is low, to start earlier and spend more I/O per freed byte. With kEnough, it also runs
   // compactions that only speed up reads (Database::CompactForReads).
+  // After 20 calls without a write, it frees the cached records that only writes have used.
   enum class Space { kEnough, kShort };
   absl::Status Reclaim(Space space);
   // Returns a job that erases the history below compaction_finished() from the files on disk.
@@ -560,6 +561,9 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // unfinished.
   static constexpr int kReclaimLevels = 6;
   int reclaims_left_ ABSL_GUARDED_BY(cleanup_mutex_) = kReclaimLevels;
+  // The revision at the previous Reclaim call, and how many calls in a row have seen it.
+  Revision idle_revision_ ABSL_GUARDED_BY(cleanup_mutex_) = 0;
+  int64_t idle_calls_ ABSL_GUARDED_BY(cleanup_mutex_) = 0;
   // Whether the previous Reclaim call finished a round of compactions.
   bool round_finished_ ABSL_GUARDED_BY(cleanup_mutex_) = false;
   // True while Reclaim rewrites out-of-line values, until enough space is free or all are done.

@@ -98,7 +98,8 @@ void ReadAhead::Start() {
 }
 
 void ReadAhead::AddKey(std::string_view key, bool with_value) {
-  if (full() || key.size() >= kLongKeyBytes || store_.cache_.Find(key)) return;
+  if (full() || key.size() >= kLongKeyBytes) return;
+  if (store_.cache_.Find(key, RecordCache::Origin::kWriter)) return;
   job_->Add(CurrentKey(key), with_value);
 }
 

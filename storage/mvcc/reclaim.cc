@@ -23,11 +23,15 @@ constexpr uint64_t kMovedBytesPerCall = uint64_t{16} << 20;
 constexpr uint64_t kMovedBytesPerStep = uint64_t{1} << 20;
 // After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
 constexpr uint64_t kMovedBytesBetweenRounds = uint64_t{512} << 20;
+constexpr int64_t kIdleCalls = 20;  // See Mvcc::Reclaim.
 
 }  // namespace
 
 absl::Status Mvcc::Reclaim(Space space) {
   const MutexLock cleaning(cleanup_mutex_);
+  const Revision revision = revision_;
+  idle_calls_ = std::exchange(idle_revision_, revision) == revision ? idle_calls_ + 1 : 0;
+  if (idle_calls_ == kIdleCalls) cache_.DropUnread();
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->CompactForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();

@@ -1,6 +1,7 @@
 #include "storage/mvcc/record_cache.h"
 
 #include <algorithm>
+#include <bit>
 #include <new>
 #include <string>
 #include <utility>
@@ -98,13 +99,14 @@ void RecordCache::Resize(Shard& shard, size_t slots) {
   }
 }
 
-std::optional<RecordCache::Hit> RecordCache::Find(std::string_view key) {
+std::optional<RecordCache::Hit> RecordCache::Find(std::string_view key, Origin by) {
   const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   Slot& slot = shard.slots[FindSlot(shard, hash, key)];
   if (slot.entry == nullptr) return std::nullopt;
   slot.used = true;
+  if (by == Origin::kReader) slot.read = true;
   return slot.entry->Read();
 }
 
@@ -185,7 +187,10 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
   Slot& slot = shard.slots[FindSlot(shard, hash, entry->key())];
   // Newly created keys are evicted first, because many of them are never used again.
   const bool used = origin != Origin::kCreator;
-  slot = {.hash = static_cast<uint32_t>(hash), .used = used, .entry = std::move(entry)};
+  slot = {.hash = static_cast<uint32_t>(hash),
+          .used = used,
+          .read = origin == Origin::kReader,
+          .entry = std::move(entry)};
 }
 
 void RecordCache::EvictOne(Shard& shard) {
@@ -228,6 +233,20 @@ void RecordCache::SetLimit(size_t bytes_max) {
     const MutexLock lock(shard.mutex);
     shard.bytes_max = bytes_max / kShards;
     while (shard.bytes > shard.bytes_max) EvictOne(shard);
+  }
+}
+
+void RecordCache::DropUnread() {
+  for (Shard& shard : shards_) {
+    const MutexLock lock(shard.mutex);
+    for (Slot& slot : shard.slots) {
+      if (slot.entry == nullptr || slot.read) continue;
+      shard.bytes -= slot.entry->cost();
+      --shard.entries;
+      slot = {};
+    }
+    // Rebuild the table, because the holes have broken its probe sequences.
+    Resize(shard, std::max(kSlotsMin, std::bit_ceil(2 * shard.entries)));
   }
 }
 

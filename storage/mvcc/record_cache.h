@@ -38,7 +38,11 @@ class RecordCache {
     KeyRecordPtr record;  // Null if the key does not exist.
     Revision since = 0;   // The record is valid from this revision on.
   };
-  std::optional<Hit> Find(std::string_view key);
+  // Whether an entry comes from a read, an update or a key's creation. This determines how far the
+  // entry may grow the cache.
+  enum class Origin { kReader, kWriter, kCreator };
+
+  std::optional<Hit> Find(std::string_view key, Origin by = Origin::kReader);
   // Loads the entries for these keys into the CPU cache. Does not change the record cache.
   void Prefetch(std::span<const std::string_view> keys) const;
 
@@ -46,15 +50,13 @@ class RecordCache {
   // revision order. If the record is too big to cache, the key's old entry is just removed. A
   // deletion or a record with an out-of-line value is stored only if the key is already cached.
   void Set(std::string_view key, KeyRecordPtr record, Revision since);
-  // Whether an entry comes from a read, an update or a key's creation. This determines how far the
-  // entry may grow the cache.
-  enum class Origin { kReader, kWriter, kCreator };
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
   void Offer(std::string_view key, KeyRecordPtr record, Revision as_of,
              Origin origin = Origin::kReader);
 
   size_t bytes() const;
   void SetLimit(size_t bytes_max);  // Evicts the excess entries at once.
+  void DropUnread();                // Evicts the entries that only writes have used.
 
  private:
   class Entry;
@@ -62,6 +64,7 @@ class RecordCache {
   struct Slot {
     uint32_t hash = 0;
     bool used = false;  // Whether the entry was used since Shard::hand last passed it.
+    bool read = false;  // Whether a reader has ever used it.
     std::unique_ptr<Entry> entry{};
   };
   struct Shard {

@@ -191,6 +191,32 @@ TEST_CASE_METHOD(AgingStore, "lists can't make a store flush until it has countl
   CHECK(store->DurableState().value().revision == flushed);
 }
 
+TEST_CASE_METHOD(AgingStore, "an idle store keeps only the cached records that clients have read") {
+  constexpr int kItems = 5000;
+  const auto reclaim = [this](int calls) {
+    for (int call = 0; call < calls; ++call) RequireOk(store->Reclaim(Mvcc::Space::kEnough));
+  };
+  const auto database_reads = [this](int step) {
+    StepsOf([&] {
+      for (int item = 0; item < kItems; item += step)
+        REQUIRE(store->GetCurrent(Item(item))->record);
+    });
+    return rocksdb::get_perf_context()->get_from_memtable_count;
+  };
+  Apply(PutItems(kItems));
+  const uint64_t full = store->Memory().caches;
+  CHECK(database_reads(/*step=*/10) == 0);
+  for (int write = 0; write < 3; ++write) {
+    Apply(PutItems(kItems));
+    reclaim(15);
+  }
+  CHECK(store->Memory().caches >= full);
+  reclaim(15);
+  CHECK(store->Memory().caches < full / 5);
+  CHECK(database_reads(/*step=*/10) == 0);
+  CHECK(database_reads(/*step=*/1) == kItems - kItems / 10);
+}
+
 TEST_CASE_METHOD(AgingStore, "files are merged when lists search them, and not before") {
   for (int file = 0; file < 20; ++file) {
     Apply(PutItems(100));

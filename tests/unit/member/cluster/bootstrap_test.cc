@@ -72,17 +72,23 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
        "a different --initial-cluster"},
       {"a founder more", [](BootstrapRecord& r) { r.add_initial_members()->set_name("c"); },
        "a different --initial-cluster"},
-      {"nobody", [](BootstrapRecord& r) { r.clear_initial_members(); }, "a different --initial-cluster"},
+      {"nobody", [](BootstrapRecord& r) { r.clear_initial_members(); },
+       "a different --initial-cluster"},
       {"no cluster id", [](BootstrapRecord& r) { r.set_cluster_id(0); }, "an id or a disk twice"},
       {"no member id", [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(0); },
        "an id or a disk twice"},
-      {"one member id twice", [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(2); },
+      {"one member id twice",
+       [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(2); },
        "an id or a disk twice"},
       {"one disk twice",
-       [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_node_uuid(MakeNodeUuid(0, 0xb)); },
+       [](BootstrapRecord& r) {
+         r.mutable_initial_members(0)->set_node_uuid(MakeNodeUuid(0, 0xb));
+       },
        "an id or a disk twice"},
       {"an earlier disk of this founder",
-       [](BootstrapRecord& r) { r.mutable_initial_members(1)->set_node_uuid(MakeNodeUuid(0, 0xbb)); },
+       [](BootstrapRecord& r) {
+         r.mutable_initial_members(1)->set_node_uuid(MakeNodeUuid(0, 0xbb));
+       },
        "the disk of \"b\" was replaced"},
   };
   for (const Row& row : rows) {

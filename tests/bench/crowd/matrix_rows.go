@@ -84,6 +84,7 @@ var matrixRows = []row{
 	{Name: "deleted-mutex", About: "Go's Mutex among 50 000 deleted keys", Must: 3, Alone: true, Writes: true, setUp: steps(deletedKeys, openSession), do: useMutex},
 	{Name: "deleted-delete", About: "Delete a prefix with only 50 000 deleted keys", Alone: true, Writes: true, setUp: deletedKeys, do: deleteFolder},
 	{Name: "versions-list", About: "List 100 keys with 300 versions each", Must: 1.2, Alone: true, setUp: versions(100, 300), do: list()},
+	{Name: "versions-compacted", About: "List 100 keys after compacting 300 versions of each", Alone: true, setUp: steps(versions(100, 300), func(s *scene) { s.compact(s.now()) }), do: list()},
 	{Name: "versions-files", About: "List 100 keys that changed between 20 snapshots", Alone: true, setUp: versionsInFiles, do: list()},
 	{Name: "versions-get", About: "Get the first of 2 000 versions of a key", Alone: true, in: folder{count: 1, size: usualSize}, setUp: versions(1, 2000), do: getPast},
 	{Name: "past-list", About: "List 50 000 keys before they were overwritten", Must: 1.1, Alone: true, in: overwritten, setUp: overwrite, do: listPast()},

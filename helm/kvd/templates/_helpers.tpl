@@ -17,17 +17,18 @@ name ends in a part of its hash, so that two long names remain different. */}}
 {{- default .Release.Namespace .Values.namespaceOverride -}}
 {{- end -}}
 
-{{/* Must never change, because the selector of a StatefulSet cannot. */}}
+{{/* Must never change, because the selector of a StatefulSet cannot. Here and elsewhere, toYaml
+quotes a name that YAML would read as a boolean or a number, such as n or 123. */}}
 {{- define "kvd.selector" -}}
-app.kubernetes.io/name: {{ include "kvd.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ include "kvd.name" . | toYaml }}
+app.kubernetes.io/instance: {{ toYaml .Release.Name }}
 app.kubernetes.io/component: server
 {{- end -}}
 
 {{/* Labels of the pod that `helm test` starts. */}}
 {{- define "kvd.testLabels" -}}
-app.kubernetes.io/name: {{ include "kvd.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ include "kvd.name" . | toYaml }}
+app.kubernetes.io/instance: {{ toYaml .Release.Name }}
 app.kubernetes.io/component: test
 {{- end -}}
 
@@ -54,8 +55,8 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* Metadata of an object. Arguments: root, suffix of the name, annotations (optional), labels (optional). */}}
 {{- define "kvd.metadata" -}}
 {{- $root := index . 0 -}}
-name: {{ include "kvd.fullname" $root }}{{ index . 1 }}
-namespace: {{ include "kvd.namespace" $root }}
+name: {{ print (include "kvd.fullname" $root) (index . 1) | toYaml }}
+namespace: {{ include "kvd.namespace" $root | toYaml }}
 labels:
   {{- include "kvd.labels" $root | nindent 2 }}
   {{- if gt (len .) 3 }}{{ with index . 3 }}

@@ -21,7 +21,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  serviceAccountName: {{ include "kvd.serviceAccount" . }}
+  serviceAccountName: {{ include "kvd.serviceAccount" . | toYaml }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ $v.terminationGracePeriodSeconds }}
@@ -32,7 +32,7 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- with $v.priorityClassName }}
-  priorityClassName: {{ . }}
+  priorityClassName: {{ toYaml . }}
   {{- end }}
   {{- with $v.nodeSelector }}
   nodeSelector:
@@ -97,7 +97,7 @@ spec:
         - name: KVD_INITIAL_CLUSTER_TOKEN
           valueFrom:
             secretKeyRef:
-              name: {{ $v.bootstrap.tokenSecret.name | default (printf "%s-bootstrap" $name) }}
+              name: {{ $v.bootstrap.tokenSecret.name | default (printf "%s-bootstrap" $name) | toYaml }}
               key: {{ ternary $v.bootstrap.tokenSecret.key "token" (ne $v.bootstrap.tokenSecret.name "") }}
         {{- end }}
         {{- if include "kvd.tls" . }}
@@ -171,7 +171,7 @@ spec:
       emptyDir: {}
     {{- if and $v.restore.enabled $v.restore.source.pvc.claim }}
     - name: restore
-      persistentVolumeClaim: {claimName: {{ $v.restore.source.pvc.claim }}, readOnly: true}
+      persistentVolumeClaim: {claimName: {{ toYaml $v.restore.source.pvc.claim }}, readOnly: true}
     {{- end }}
     {{- if not $v.persistence.enabled }}
     - name: data
@@ -215,7 +215,7 @@ spec:
     accessModes:
       {{- toYaml .Values.persistence.accessModes | nindent 6 }}
     {{- with default .Values.persistence.storageClass .Values.global.storageClass }}
-    storageClassName: {{ . }}
+    storageClassName: {{ toYaml . }}
     {{- end }}
     resources:
       requests:

@@ -6,11 +6,11 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ include "kvd.fullname" . }}
+  name: {{ include "kvd.fullname" . | toYaml }}
 subjects:
   {{- range prepend (include "kvd.formerServiceAccounts" . | fromYamlArray) (include "kvd.serviceAccount" .) | uniq }}
   - kind: ServiceAccount
-    name: {{ . }}
-    namespace: {{ include "kvd.namespace" $ }}
+    name: {{ toYaml . }}
+    namespace: {{ include "kvd.namespace" $ | toYaml }}
   {{- end }}
 {{- end }}

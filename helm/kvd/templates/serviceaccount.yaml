@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "kvd.serviceAccount" . }}
-  namespace: {{ include "kvd.namespace" . }}
+  name: {{ include "kvd.serviceAccount" . | toYaml }}
+  namespace: {{ include "kvd.namespace" . | toYaml }}
   labels:
     {{- include "kvd.labels" . | nindent 4 }}
   {{- with merge (deepCopy .Values.serviceAccount.annotations) .Values.commonAnnotations }}

@@ -8,7 +8,7 @@ spec:
     matchLabels:
       {{- include "kvd.selector" . | nindent 6 }}
   namespaceSelector:
-    matchNames: [{{ include "kvd.namespace" . }}]
+    matchNames: [{{ include "kvd.namespace" . | toYaml }}]
   endpoints:
     - port: admin
       path: /metrics

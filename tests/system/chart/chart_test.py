@@ -738,6 +738,20 @@ def test_it_works_as_a_subchart():
         assert render(values, chart=parent) == {}
 
 
+@pytest.mark.parametrize(("name", "number"), [("n", "123"), ("on", "1e3"), ("null", "off")])
+def test_names_that_look_like_other_yaml_types_stay_strings(name, number):
+    def rendered(name, number):
+        secrets = {"secretName": number}
+        values = CASES["everything"][0] | {"fullnameOverride": name, "nameOverride": name, "priorityClassName": number}
+        values |= {"peer": secrets, "backup": secrets | {"url": "s3://b"}, "tls": {"client": secrets}}
+        values |= {"auth": secrets | {"enabled": True}, "persistence": {"storageClass": number}}
+        return template(values, name=name, namespace=number)
+
+    # Kubernetes parses YAML 1.1, which has more booleans and numbers than PyYAML knows.
+    unquoted = re.findall(rf"^.*(?:: |- |\[)(?:{name}|{number})(?:$|[],}}].*)", rendered(name, number), re.M)
+    assert unquoted == []
+
+
 def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True

@@ -48,7 +48,7 @@ kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
   name: {{ include "kvd.fullname" . }}-test-{{ include "kvd.testSpec" . | sha256sum | trunc 6 }}
-  namespace: {{ include "kvd.namespace" . }}
+  namespace: {{ include "kvd.namespace" . | toYaml }}
   labels:
     {{- include "kvd.testLabels" . | nindent 4 }}
   annotations:

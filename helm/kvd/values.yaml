@@ -19,7 +19,7 @@ image:
   digest: ""
   # -- `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
-  # -- Secrets for a private registry, such as `[{name: my-registry}]`.
+  # -- Secrets for a private registry, as `[my-registry]` or `[{name: my-registry}]`.
   pullSecrets: []
 
 # -- The volume of each member. The data may take two fifths of its size.

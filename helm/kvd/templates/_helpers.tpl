@@ -87,6 +87,15 @@ annotations:
 {{- end -}}
 {{- end -}}
 
+{{/* The pods' imagePullSecrets. Parent charts often pass plain names instead of objects. */}}
+{{- define "kvd.imagePullSecrets" -}}
+{{- $secrets := list -}}
+{{- range concat .Values.global.imagePullSecrets .Values.image.pullSecrets -}}
+{{- $secrets = append $secrets (ternary (dict "name" .) . (kindIs "string" .)) -}}
+{{- end -}}
+{{- with uniq $secrets }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
 {{/* Not empty if the pods use the API server. */}}
 {{- define "kvd.usesApiServer" -}}
 {{- if or (eq .Values.membership.desiredReplicas.source "apiserver") .Values.rbac.create .Values.auth.serviceAccountAudience -}}yes{{- end -}}

@@ -27,9 +27,9 @@ spec:
   terminationGracePeriodSeconds: {{ $v.terminationGracePeriodSeconds }}
   securityContext:
     {{- toYaml $v.podSecurityContext | nindent 4 }}
-  {{- with concat $v.global.imagePullSecrets $v.image.pullSecrets }}
+  {{- with include "kvd.imagePullSecrets" . }}
   imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
+    {{- . | nindent 4 }}
   {{- end }}
   {{- with $v.priorityClassName }}
   priorityClassName: {{ toYaml . }}

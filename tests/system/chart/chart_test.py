@@ -752,6 +752,12 @@ def test_names_that_look_like_other_yaml_types_stay_strings(name, number):
     assert unquoted == []
 
 
+def test_image_pull_secrets_can_be_names_or_objects():
+    objects = render({"global": {"imagePullSecrets": ["a", {"name": "b"}]}, "image": {"pullSecrets": ["b", "123"]}})
+    for pod in pod_of(objects), helm_test_pod(objects):
+        assert pod["spec"]["imagePullSecrets"] == [{"name": "a"}, {"name": "b"}, {"name": "123"}]
+
+
 def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True

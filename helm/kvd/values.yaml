@@ -28,7 +28,8 @@ persistence:
   enabled: true
   # -- The size of each volume. To change it later, the error of `helm upgrade` prints the commands.
   size: 10Gi
-  # -- Default: that of the Kubernetes cluster. Choose one with fast syncs.
+  # -- Choose one with fast fsync. Empty uses the cluster's default, and `-` binds only to existing
+  # volumes that have no class.
   storageClass: ""
   # -- `ReadWriteOnce` or `ReadWriteOncePod`.
   accessModes: [ReadWriteOnce]

@@ -24,7 +24,8 @@
 {{/* The values of `persistence` that a list of claim templates stands for, as JSON. */}}
 {{- define "kvd.persistenceOf" -}}
 {{- range . -}}
-{{- toJson (dict "size" .spec.resources.requests.storage "storageClass" (.spec.storageClassName | default "")
+{{- $class := ternary (.spec.storageClassName | default "-") "" (hasKey .spec "storageClassName") -}}
+{{- toJson (dict "size" .spec.resources.requests.storage "storageClass" $class
   "accessModes" .spec.accessModes "labels" (.metadata.labels | default dict) "annotations" (.metadata.annotations | default dict)) -}}
 {{- end -}}
 {{- end -}}

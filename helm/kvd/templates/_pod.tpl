@@ -215,7 +215,7 @@ spec:
     accessModes:
       {{- toYaml .Values.persistence.accessModes | nindent 6 }}
     {{- with default .Values.persistence.storageClass .Values.global.storageClass }}
-    storageClassName: {{ toYaml . }}
+    storageClassName: {{ ternary "" . (eq . "-") | toYaml }}
     {{- end }}
     resources:
       requests:

@@ -758,6 +758,15 @@ def test_image_pull_secrets_can_be_names_or_objects():
         assert pod["spec"]["imagePullSecrets"] == [{"name": "a"}, {"name": "b"}, {"name": "123"}]
 
 
+def test_a_dash_selects_volumes_without_a_storage_class():
+    def claim(values):
+        return render(values)["StatefulSet", "kvd"]["spec"]["volumeClaimTemplates"][0]["spec"]
+
+    assert "storageClassName" not in claim({})
+    for parent in "persistence", "global":
+        assert claim({parent: {"storageClass": "-"}})["storageClassName"] == ""
+
+
 def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True

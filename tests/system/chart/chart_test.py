@@ -767,6 +767,12 @@ def test_a_dash_selects_volumes_without_a_storage_class():
         assert claim({parent: {"storageClass": "-"}})["storageClassName"] == ""
 
 
+def test_the_test_pod_declares_what_a_resource_quota_requires():
+    (container,) = helm_test_pod(render())["spec"]["containers"]
+    for kind in "requests", "limits":
+        assert set(container["resources"][kind]) == {"cpu", "memory"}
+
+
 def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True

@@ -26,6 +26,10 @@ spec:
         - --endpoints={{ include "kvd.fullname" . }}.{{ include "kvd.namespace" . }}.svc:{{ .Values.service.port }}
         - check
         - cluster
+      # A ResourceQuota rejects a pod that omits any of these.
+      resources:
+        requests: {cpu: 250m, memory: 128Mi}
+        limits: {cpu: 250m, memory: 128Mi}
       securityContext:
         {{- toYaml .Values.containerSecurityContext | nindent 8 }}
   {{- with include "kvd.testSecretVolumes" . }}

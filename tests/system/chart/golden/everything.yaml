@@ -879,7 +879,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
-  name: kvd-test-eebb40
+  name: kvd-test-a79d02
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -913,6 +913,10 @@ spec:
         - --endpoints=kvd.default.svc:2379
         - check
         - cluster
+      # A ResourceQuota rejects a pod that omits any of these.
+      resources:
+        requests: {cpu: 250m, memory: 128Mi}
+        limits: {cpu: 250m, memory: 128Mi}
       securityContext:
         allowPrivilegeEscalation: false
         capabilities:

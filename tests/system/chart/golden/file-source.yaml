@@ -473,7 +473,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
-  name: kvd-test-fc7ada
+  name: kvd-test-ec6fc0
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -503,6 +503,10 @@ spec:
         - --endpoints=kvd.default.svc:2379
         - check
         - cluster
+      # A ResourceQuota rejects a pod that omits any of these.
+      resources:
+        requests: {cpu: 250m, memory: 128Mi}
+        limits: {cpu: 250m, memory: 128Mi}
       securityContext:
         allowPrivilegeEscalation: false
         capabilities:

@@ -400,6 +400,7 @@ spec:
   template:
     metadata:
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
         kvd/settings: |
           auth-users-file: /etc/kvd/users.yaml
           auto-compaction-mode: periodic

@@ -423,6 +423,7 @@ spec:
   template:
     metadata:
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp,root
         kvd/settings: |
           auth-root-password-file: /run/kvd/root/password
           auth-secret-name: kvd-root

@@ -17,9 +17,13 @@ metadata:
     {{- /* In a ConfigMap, new settings would also reach old pods, which lack the mounts for them. */}}
     kvd/settings: |
       {{- include "kvd.config" . | nindent 6 }}
-    {{- with $v.podAnnotations }}
-    {{- toYaml . | nindent 4 }}
+    {{- /* Never list the data volume, which is an emptyDir too if persistence is off. */}}
+    {{- $scratch := list "tmp" }}
+    {{- range include "kvd.memberSecretVolumes" . | fromYamlArray }}
+    {{- if hasKey . "emptyDir" }}{{ $scratch = append $scratch .name }}{{ end }}
     {{- end }}
+    {{- $autoscaler := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" (join "," $scratch) }}
+    {{- merge (deepCopy $v.podAnnotations) $autoscaler | toYaml | nindent 4 }}
 spec:
   serviceAccountName: {{ include "kvd.serviceAccount" . | toYaml }}
   automountServiceAccountToken: false

@@ -773,6 +773,15 @@ def test_the_test_pod_declares_what_a_resource_quota_requires():
         assert set(container["resources"][kind]) == {"cpu", "memory"}
 
 
+def test_the_autoscaler_may_evict_every_empty_dir_except_data():
+    key = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
+    for values in {}, SECURED, {"persistence": {"enabled": False}}:
+        pod = pod_of(render(values))
+        empty_dirs = {volume["name"] for volume in pod["spec"]["volumes"] if "emptyDir" in volume}
+        assert set(pod["metadata"]["annotations"][key].split(",")) == empty_dirs - {"data"}
+    assert pod_of(render({"podAnnotations": {key: "tmp,mine"}}))["metadata"]["annotations"][key] == "tmp,mine"
+
+
 def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True

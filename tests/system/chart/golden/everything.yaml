@@ -483,6 +483,7 @@ spec:
   template:
     metadata:
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
         kvd/settings: |
           auth-kubernetes: kvd
           auth-root-password-file: /run/kvd/root/password

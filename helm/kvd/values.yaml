@@ -176,7 +176,7 @@ quotas: {}
 # -- debug, info, warn or error. Changes apply without a restart.
 logLevel: info
 
-# -- Further flags of kvd, by name and without dashes, such as `max-request-bytes: 3145728`. See
+# -- Further flags of kvd, by name and without dashes, such as `max-request-bytes: 3Mi`. See
 # `kvd --help-all`. For logs, there are `log-format: json` and `audit-log: stdout`.
 config: {}
 

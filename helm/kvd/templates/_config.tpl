@@ -159,6 +159,9 @@ force-new-cluster: {{ printf "%s=%s" .pod .cluster }}
 {{- $_ := set $config "restore-bump-revision" (int64 $v.restore.bumpRevision) -}}
 {{- end -}}
 {{- $config = mergeOverwrite $config (include "kvd.securityConfig" . | fromYaml) (include "kvd.backupConfig" . | fromYaml) (deepCopy $v.config) -}}
+{{- range $flag, $size := $v.config -}}
+{{- if hasSuffix "-bytes" $flag }}{{ $_ := set $config $flag (include "kvd.bytes" $size | int64) }}{{ end -}}
+{{- end -}}
 {{- with include "kvd.serviceOrigins" . | fromYamlArray -}}
 {{- $_ := set $config "cors" (append . $config.cors | compact | join ",") -}}
 {{- end -}}

@@ -25,9 +25,12 @@
 {{- if lt (int64 $v.terminationGracePeriodSeconds) $leaving -}}
 {{- fail (printf "terminationGracePeriodSeconds=%d is too short for a scale-down, which needs shutdown.drainTimeout + 60 s = %d; increase it, or reduce the timeout" (int64 $v.terminationGracePeriodSeconds) $leaving) -}}
 {{- end -}}
+{{- $quota := include "kvd.quota" . | int64 -}}
+{{- if and (gt $quota 0) (lt $quota 1048576) -}}
+{{- fail (printf "storage.quotaBackendBytes is only %d bytes, which would stop all writes; give it a unit, such as 4Gi, and make it at least 1Mi" $quota) -}}
+{{- end -}}
 {{- if and $v.persistence.enabled (ne (toString $v.storage.quotaBackendBytes) "") -}}
 {{- $size := include "kvd.bytes" $v.persistence.size | int64 -}}
-{{- $quota := include "kvd.quota" . | int64 -}}
 {{- if gt (add (mul 2 $quota) 1073741824) $size -}}
 {{- fail (printf "storage.quotaBackendBytes=%v needs a volume of at least twice that size plus 1Gi, but persistence.size=%v; increase the volume or reduce the quota" $v.storage.quotaBackendBytes $v.persistence.size) -}}
 {{- end -}}

@@ -563,11 +563,12 @@ def test_every_setting_is_a_flag_of_kvd():
 
 def test_every_flag_of_kvd_can_be_set_in_one_place():
     for flag in sorted(flags_of_kvd()):
+        value = 2048 if flag.endswith("-bytes") else "1s"
         try:
-            settings = settings_of(render({"config": {flag: "1s"}}))
+            settings = settings_of(render({"config": {flag: value}}))
             own = settings_of(render()).get(flag)
             assert own is None or flag == "cors", flag  # Only cors extends a list of the chart.
-            assert settings[flag] == (f"{own},1s" if own else "1s"), flag
+            assert settings[flag] == (f"{own},{value}" if own else value), flag
         except Refused as refused:
             assert re.search(
                 f"config.{flag}: (set [a-zA-Z. ]+ instead|the chart sets this flag itself)", str(refused)
@@ -780,6 +781,12 @@ def test_the_autoscaler_may_evict_every_empty_dir_except_data():
         empty_dirs = {volume["name"] for volume in pod["spec"]["volumes"] if "emptyDir" in volume}
         assert set(pod["metadata"]["annotations"][key].split(",")) == empty_dirs - {"data"}
     assert pod_of(render({"podAnnotations": {key: "tmp,mine"}}))["metadata"]["annotations"][key] == "tmp,mine"
+
+
+def test_sizes_in_config_accept_units():
+    sizes = {"max-request-bytes": "1.5Mi", "max-key-bytes": "2048", "memory-bytes": 2**32}
+    settings = settings_of(render({"config": sizes}))
+    assert [settings[flag] for flag in sizes] == [3 * 2**19, 2048, 2**32]
 
 
 def test_helm_lint_passes():

@@ -550,9 +550,16 @@ class Metrics::CountedRpc final : public RpcMetrics {
         started_(state->rpc_started.Add(labels_)),
         received_(state->rpc_received.Add(labels_)),
         sent_(state->rpc_sent.Add(labels_)) {
-    // Create these two counters now, at 0, because dashboards show nothing for a missing series.
-    HandledCounterFor(absl::StatusCode::kOk);
-    HandledCounterFor(absl::StatusCode::kUnavailable);
+    // Create the counters that alerts and dashboards read at 0, or Prometheus' rate() would miss
+    // the first failures. Doing so for every code and method would add over 1,000 series.
+    using enum absl::StatusCode;
+    for (const auto code : {kOk, kUnavailable}) HandledCounterFor(code);
+    if (!IsKvOrLease()) return;
+    for (const auto code :
+         {kUnknown, kDeadlineExceeded, kResourceExhausted, kInternal, kDataLoss}) {
+      HandledCounterFor(code);
+    }
+    HandledCounterAt(kQuotaCode);
   }
 
   void Started() override { started_.Increment(); }
@@ -585,8 +592,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
   void AddTo(RequestTotals& totals) const {
     using enum absl::StatusCode;
     const Histogram* histogram = duration_histogram_.load(std::memory_order_acquire);
-    const std::string& service = labels_.at("grpc_service");
-    if (histogram == nullptr || !(service.ends_with(".KV") || service.ends_with(".Lease"))) return;
+    if (histogram == nullptr || !IsKvOrLease()) return;
     const ClientMetric collected = histogram->Collect();
     for (const ClientMetric::Bucket& bucket : collected.histogram.bucket) {
       totals.within[bucket.upper_bound] += static_cast<double>(bucket.cumulative_count);
@@ -599,6 +605,10 @@ class Metrics::CountedRpc final : public RpcMetrics {
   }
 
  private:
+  bool IsKvOrLease() const {
+    const std::string& service = labels_.at("grpc_service");
+    return service.ends_with(".KV") || service.ends_with(".Lease");
+  }
   Counter& HandledCounterFor(absl::StatusCode code) {
     const bool is_grpc_code = static_cast<size_t>(code) < kQuotaCode;
     return HandledCounterAt(static_cast<size_t>(is_grpc_code ? code : absl::StatusCode::kUnknown));

@@ -19,7 +19,8 @@ import pytest
 
 from kvdtest.certificates import Authority
 from kvdtest.cluster import Cluster, await_condition, fetch
-from kvdtest.environment import BIN, KVD, TIMEOUT
+from kvdtest.environment import BIN, KVD, ROOT, TIMEOUT
+from kvdtest.metrics import metric_in
 from kvdtest.ports import free_ports
 
 
@@ -237,6 +238,16 @@ def test_the_admin_port_reports_health_and_metrics(new_cluster):
         "grpc_server_handled_total",
     ):
         assert name in text
+
+
+def test_the_failures_that_alerts_count_start_at_zero(new_cluster):
+    (member,) = new_cluster(1).start().members
+    page = fetch(member, "/metrics")[1]
+    (codes,) = re.findall(r'grpc_code=~"(.*?)"', (ROOT / "helm/kvd/monitoring/alerts.yaml").read_text())
+    for service, method in ("kvd.v1.KV", "Put"), ("etcdserverpb.KV", "Txn"), ("etcdserverpb.Lease", "LeaseGrant"):
+        for code in *codes.split("|"), "QuotaExceeded":
+            labels = {"grpc_service": service, "grpc_method": method, "grpc_code": code}
+            assert metric_in(page, "grpc_server_handled_total", **labels) == 0, labels
 
 
 def test_two_of_three_members_wait_for_the_third_and_name_it(new_cluster):

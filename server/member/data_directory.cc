@@ -375,7 +375,8 @@ KvStateMachineOptions DataDirectory::MachineOptions() {
       .record_cache_hash = KeyedHash{context_.runtime.Random(), context_.runtime.Random()},
       .work = [this](absl::AnyInvocable<void()&&> task) { context_.work->Post(std::move(task)); },
       .work_after = std::bind_front(&Executor::PostAfter, context_.work.get()),
-      .read_ahead = {.runtime = &context_.runtime, .queue = context_.read_ahead.get()},
+      .read_ahead = {.sleeps = std::bind_front(&Runtime::ThreadSleeps, &context_.runtime),
+                     .post = std::bind_front(&Executor::Post, context_.read_ahead.get())},
       .on_background_error =
           [this](const absl::Status& status) {
             const auto error = Annotate(status, "the state cannot be written: {}", Message(status));

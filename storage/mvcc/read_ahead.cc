@@ -14,8 +14,8 @@
 namespace kv {
 namespace {
 
-// Runtime::ThreadSleeps is a system call, so it is checked after 1, 2, 4, ... reads, and then at
-// this interval.
+// Threads::sleeps is a system call, so it is checked after 1, 2, 4, ... reads, and then at this
+// interval.
 constexpr size_t kCheckIntervalMax = 16;
 // Reading ahead reads each row twice, which isn't worth it if the loop waits less often than this.
 constexpr uint64_t kReadsPerSleepMax = 16;
@@ -61,9 +61,8 @@ struct ReadAhead::Job {
 
 void ReadAhead::BeforeRead(size_t rows) {
   const size_t earlier_reads = std::exchange(reads_, reads_ + rows);
-  Runtime* const runtime = store_.read_ahead_.runtime;
-  if (earlier_reads < next_check_ || runtime == nullptr) return;
-  const uint64_t sleeps = runtime->ThreadSleeps();
+  if (earlier_reads < next_check_ || !store_.read_ahead_.sleeps) return;
+  const uint64_t sleeps = store_.read_ahead_.sleeps();
   if (!baseline_) baseline_ = {.reads = earlier_reads, .sleeps = sleeps};
   if ((sleeps - baseline_->sleeps) * kReadsPerSleepMax <= earlier_reads - baseline_->reads) {
     next_check_ = earlier_reads + check_interval_;
@@ -91,7 +90,7 @@ void ReadAhead::Start() {
   job_->database = store_.database_.get();
   upcoming_(*this);
   for (size_t i = 0; i < std::min<size_t>(job_->order.size(), kThreadsPerLoop); ++i) {
-    store_.read_ahead_.queue->Post([weak = std::weak_ptr(job_)] {
+    store_.read_ahead_.post([weak = std::weak_ptr(job_)] {
       if (const std::shared_ptr<Job> job = weak.lock()) job->Run();
     });
   }

@@ -17,7 +17,6 @@
 #include <string_view>
 #include <utility>
 
-#include "base/runtime/runtime.h"
 #include "storage/mvcc/key_record.h"
 
 namespace kv {
@@ -31,8 +30,9 @@ class ReadAhead {
   // The size of the work queue. It lets the apply loop and two client reads run at full speed.
   static constexpr int kThreads = 3 * kThreadsPerLoop;
   struct Threads {
-    Runtime* runtime = nullptr;  // If null, nothing is read ahead.
-    Executor* queue = nullptr;
+    // Returns how often the calling thread has blocked so far. If null, nothing is read ahead.
+    std::function<uint64_t()> sleeps = {};
+    std::function<void(std::function<void()>)> post = {};  // Runs the task on another thread.
   };
 
   // `upcoming` names the rows that the loop has yet to read, in order, by calling AddKey and

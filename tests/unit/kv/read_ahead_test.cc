@@ -21,7 +21,7 @@ namespace {
 
 // Counts the test thread's file reads, and whether each was made by a read-ahead task. Like the
 // page cache, it makes a repeated read free.
-class CountingThreads final : public Runtime, public Executor {
+class CountingThreads {
  public:
   // Returns whether the read should fail.
   bool OnFileRead(const std::string& path, uint64_t offset) {
@@ -35,19 +35,14 @@ class CountingThreads final : public Runtime, public Executor {
     reads_ahead = 0;
   }
 
-  uint64_t ThreadSleeps() override { return in_page_cache ? 0 : own_reads; }
-  void Post(Task task) override {
-    is_ahead_ = true;
-    std::move(task)();
-    is_ahead_ = false;
+  ReadAhead::Threads ForReadAhead() {
+    const auto run_inline = [this](const std::function<void()>& task) {
+      is_ahead_ = true;
+      task();
+      is_ahead_ = false;
+    };
+    return {.sleeps = [this] { return in_page_cache ? 0 : own_reads; }, .post = run_inline};
   }
-
-  absl::Duration Uptime() override { return {}; }
-  uint64_t Random() override { return 0; }
-  std::unique_ptr<Loop> NewLoop(std::string_view, LoopOptions) override { return nullptr; }
-  std::unique_ptr<Executor> NewWorkQueue(std::string_view, int) override { return nullptr; }
-  void Stop() override {}
-  void PostAfter(absl::Duration, Task) override {}
 
   bool in_page_cache = false;
   bool fails_ahead = false;
@@ -128,7 +123,7 @@ struct ColdStore {
     REQUIRE(fixture.machine().Flush().ok());
     fixture.Close();
     fixture.options().batch_cost_max = uint64_t{8} << 20;
-    fixture.options().read_ahead = {.runtime = &threads, .queue = &threads};
+    fixture.options().read_ahead = threads.ForReadAhead();
     fixture.options().corruption = corruption;
     fixture.Open();
     threads.Reset();

@@ -1,7 +1,14 @@
-"""A TCP proxy on 127.0.0.1 that delays bytes and limits their rate, as a long or narrow link does."""
+"""Long or narrow links: a TCP proxy on 127.0.0.1 that delays bytes and limits their rate, and a packet router."""
 
 import collections
+import contextlib
+import fcntl
+import heapq
+import itertools
+import os
+import select
 import socket
+import struct
 import threading
 import time
 
@@ -97,3 +104,37 @@ def distant_cluster(**link):
         (member.advertised_peer_port,) = free_ports(1)
         SlowLink(member.advertised_peer_port, member.peer_port, **link)
     return cluster
+
+
+class Router:
+    """Forwards IPv4 packets between TUN devices. Unlike SlowLink, it can delay or drop traffic by its source and
+    destination, and a dropped packet gets no response, as when a site loses power.
+
+    `delay(source, destination)` gets two device names, and returns the one-way delay in seconds, or None to drop.
+    """
+
+    def __init__(self, addresses, delay):
+        """`addresses` maps the name of each device to create to the address that is behind it."""
+        self.delay, self.names, self.devices = delay, {}, {}
+        for name, address in addresses.items():
+            device = os.open("/dev/net/tun", os.O_RDWR)
+            fcntl.ioctl(device, 0x400454CA, struct.pack("16sH22x", name.encode(), 0x1001))  # TUNSETIFF, TUN | NO_PI
+            self.names[device], self.devices[socket.inet_aton(address)] = name, device
+        threading.Thread(target=self.forward, daemon=True).start()
+
+    def forward(self):
+        queue, order = [], itertools.count()
+        while self.names:
+            timeout = max(0.0, queue[0][0] - time.monotonic()) if queue else None
+            for source in select.select(self.names, [], [], timeout)[0]:
+                try:
+                    packet = os.read(source, 1 << 16)
+                except OSError:  # The device has disappeared with its namespace.
+                    del self.names[source]
+                    continue
+                target = self.devices.get(packet[16:20])
+                if target in self.names and (delay := self.delay(self.names[source], self.names[target])) is not None:
+                    heapq.heappush(queue, (time.monotonic() + delay, next(order), target, packet))
+            while queue and queue[0][0] <= time.monotonic():
+                with contextlib.suppress(OSError):
+                    os.write(*heapq.heappop(queue)[2:])

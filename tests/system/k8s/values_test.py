@@ -3,6 +3,7 @@
 import json
 import re
 import secrets
+import textwrap
 
 import pytest
 
@@ -208,6 +209,36 @@ def test_restore_from_a_local_file(release, folder, report):
     release.shell(send)
     release.ready(3)
     assert in_pod(release, "kvd-2", "get", "k").stdout == "v"
+    report()
+
+
+def test_first_install_with_a_missing_storage_class(release, report):
+    def install(storage_class, **values):
+        release.install(wait=False, persistence={"size": "1Gi", "storageClass": storage_class}, **values)
+
+    def volumes():
+        return {claim["metadata"]["name"]: claim["spec"].get("volumeName") for claim in release.get("pvc")["items"]}
+
+    (advice,) = blocks("docs/kubernetes.md", "Pods stay Pending because of a wrong StorageClass")
+    install("missing")
+    await_condition("three pods", lambda: len(release.pods()) == 3)
+    refusal = upgrade(release, "--set=persistence.storageClass=", check=False).stderr
+    assert advice in textwrap.dedent(refusal.replace(release.namespace, "kvd").partition("got a volume:\n")[2])
+    release.shell(advice)
+    install("")
+    release.ready(3)
+    in_pod(release, "kvd-0", "put", "k", "v")
+
+    # The same mistake in a running cluster must cost neither data nor a restart.
+    bound, pods = volumes(), uids(release)
+    release.shell(advice)
+    install("missing", replicaCount=5)
+    await_condition("five pods", lambda: len(release.pods()) == 5)
+    release.shell(advice)
+    assert (volumes(), uids(release)) == (bound, pods)
+    install("", replicaCount=5)
+    release.ready(5)
+    assert in_pod(release, "kvd-4", "get", "k").stdout == "v"
     report()
 
 

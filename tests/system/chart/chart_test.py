@@ -789,6 +789,14 @@ def test_sizes_in_config_accept_units():
     assert [settings[flag] for flag in sizes] == [3 * 2**19, 2048, 2**32]
 
 
+def test_the_value_for_openshift_leaves_no_fixed_id(folder):
+    (folder / "values.yaml").write_text(blocks("docs/kubernetes.md", "OpenShift")[0])
+    objects = render(SECURED, files=[folder / "values.yaml"])
+    for pod in pod_of(objects), helm_test_pod(objects):
+        assert not re.search(r"\b(runAsUser|runAsGroup|fsGroup):", yaml.dump(pod))
+        assert pod["spec"]["securityContext"]["runAsNonRoot"]
+
+
 def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True

@@ -11,7 +11,7 @@ from kvdtest.chart.helm import CHART, template
 from kvdtest.k8s.clients import kvctl
 from kvdtest.k8s.commands import await_condition, sh
 from kvdtest.k8s.release import Release
-from kvdtest.k8s.steps import await_kvctl, await_said, in_pod, judge, lose_volumes, read_secret, settle
+from kvdtest.k8s.steps import await_kvctl, await_said, check_secured, in_pod, judge, lose_volumes, read_secret, settle
 from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
@@ -239,6 +239,17 @@ def test_first_install_with_a_missing_storage_class(release, report):
     install("", replicaCount=5)
     release.ready(5)
     assert in_pod(release, "kvd-4", "get", "k").stdout == "v"
+    report()
+
+
+def test_an_arbitrary_user_id_under_a_resource_quota(release, report):
+    release.k("create", "quota", "all", "--hard=requests.cpu=2,requests.memory=2Gi,limits.memory=4Gi")
+    release.install(
+        podSecurityContext={"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000},  # As on OpenShift.
+        auth={"enabled": True},
+        tls={"client": {"generate": True}},
+    )
+    check_secured(release)  # It includes helm test.
     report()
 
 

@@ -3,9 +3,12 @@
 import json
 import re
 import secrets
+import shlex
 import textwrap
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import yaml
 
 from kvdtest.chart.helm import CHART, template
 from kvdtest.k8s.clients import kvctl
@@ -250,6 +253,48 @@ def test_an_arbitrary_user_id_under_a_resource_quota(release, report):
         tls={"client": {"generate": True}},
     )
     check_secured(release)  # It includes helm test.
+    report()
+
+
+def test_a_password_is_rotated_without_downtime(release, report):
+    def put(user):
+        password = read_secret(release, "kvd-users")[user]
+        return kvctl(release.endpoint(), "--insecure-credentials", f"--user={user}:{password}", "put", "/shop/k", "v")
+
+    def old_user_works():
+        assert (result := put("shop")).returncode == 0, result.stderr
+
+    add_password, values, wait = blocks("docs/connecting.md", "Rotate a password without downtime")
+    users = yaml.safe_load(values)["auth"]["users"]
+    release.shell(blocks("docs/connecting.md", "A password")[0])
+    release.install(auth={"enabled": True, "users": {"shop": users["shop"]}})
+    pods = uids(release)
+    await_condition("the first user", lambda: put("shop").returncode == 0)
+    release.shell(add_password)
+    release.install(auth={"enabled": True, "users": users})
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(release.shell, f"timeout 300 sh -c {shlex.quote(wait)}")
+        await_condition("the second user", lambda: old_user_works() or waiting.done())
+        waiting.result()
+
+    def only_the_new_user_works():
+        assert (result := put("shop-2")).returncode == 0, result.stderr
+        return "authentication failed" in put("shop").stderr
+
+    assert not only_the_new_user_works()
+    upgrade(release, "--set=auth.users.shop=null")
+    await_condition("the old user's deletion", only_the_new_user_works)
+    assert uids(release) == pods
+    report()
+
+
+def test_authentication_is_turned_off_with_an_own_root_secret(release, report):
+    release.k("create", "secret", "generic", "mine", f"--from-literal=password={secrets.token_hex()}")
+    release.install(auth={"enabled": True, "secretName": "mine"})
+    upgrade(release, "--set=auth.enabled=false,auth.secretName=")
+    release.await_updated()
+    release.shell(blocks("docs/connecting.md", "Turn the login off")[0].replace("kvd-root", "mine"))
+    in_pod(release, "kvd-0", "put", "k", "v")
     report()
 
 

@@ -204,11 +204,12 @@ def test_restore_from_a_local_file(release, folder, report):
     lose_volumes(release, pods := sorted(release.pods()))
     await_said(release, pods, "no disk holds data, but cluster")
     (text,) = blocks("docs/kubernetes-repair.md", "From a file on your machine")
-    *first, forget, send = (
+    *first, forget, wait, send = (
         text.replace("1f2e3d4c5b6a7988", f"{lost:x}").replace("last.db", f"{folder}/last.db").splitlines()
     )
     release.shell("\n".join(first))
     await_condition("forget", lambda: (done := release.shell(forget, check=False)).returncode == 0 or done.stderr)
+    release.shell(f"timeout 300 sh -c {shlex.quote(wait)}")
     release.shell(send)
     release.ready(3)
     assert in_pod(release, "kvd-2", "get", "k").stdout == "v"

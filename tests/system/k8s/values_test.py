@@ -283,7 +283,7 @@ def test_a_password_is_rotated_without_downtime(release, report):
         return "authentication failed" in put("shop").stderr
 
     assert not only_the_new_user_works()
-    upgrade(release, "--set=auth.users.shop=null")
+    release.install(auth={"enabled": True, "users": {"shop-2": users["shop-2"]}})
     await_condition("the old user's deletion", only_the_new_user_works)
     assert uids(release) == pods
     report()

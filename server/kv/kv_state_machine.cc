@@ -129,6 +129,15 @@ std::span<const Committed> EntriesToReadAhead(std::span<const Committed> run) {
   return run.first(count);
 }
 
+// Lists the keys of the entries in `run` that have no reply yet. The result refers to both
+// arguments, which keeps it small enough to need no allocation.
+ReadAhead::Upcoming KeysStillToApply(const std::span<const Committed>& run,
+                                     const std::vector<Reply>& replies) {
+  return [&run, &replies](ReadAhead& upcoming) {
+    AddUpcomingKeys(EntriesToReadAhead(run.subspan(replies.size())), upcoming);
+  };
+}
+
 // Returns the batch's revisions, with their events if `listener` is non-null and wants them.
 AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Batch& batch) {
   AppliedRevisions revisions{.before = before, .after = batch.revision(), .events = {}};
@@ -325,10 +334,7 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   const absl::Cleanup clear_applying = [this] {
     store_.applying_.store(0, std::memory_order_relaxed);
   };
-
-  ReadAhead ahead(*map, [&run, &replies](ReadAhead& upcoming) {
-    AddUpcomingKeys(EntriesToReadAhead(run.subspan(replies.size())), upcoming);
-  });
+  ReadAhead ahead(*map, KeysStillToApply(run, replies));
   Batch batch(*map, &ahead);
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.

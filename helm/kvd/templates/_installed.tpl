@@ -59,7 +59,7 @@
 {{- $own := printf "-l app.kubernetes.io/instance=%s,app.kubernetes.io/name=%s" $.Release.Name $label -}}
 {{- $pods := printf "  kubectl -n %s delete pod %s --field-selector=status.phase=Pending" $ns $own -}}
 {{- $claims := printf `  kubectl -n %s get pvc %s -o 'jsonpath={.items[?(@.status.phase=="Pending")].metadata.name}' |%s    xargs -r kubectl -n %s delete pvc` $ns $own "\n" $ns -}}
-{{- fail (printf "persistence.%s: the StatefulSet has %s, and Kubernetes cannot change that. Nothing was changed. Keep that value, or run these commands and repeat the upgrade to change it for new volumes. They keep running pods and all data, and delete only the claims that never got a volume:\n%s &&\n%s &&\n%s" $key (toJson $was) $orphan $pods $claims) -}}
+{{- fail (printf "persistence.%s: the StatefulSet has %s, and Kubernetes cannot change that. Nothing was changed. Keep that value, or run these commands and repeat the upgrade to change it for new volumes. They keep running pods and all data, and delete only the claims that never got a volume:\n%s --ignore-not-found &&\n%s &&\n%s" $key (toJson $was) $orphan $pods $claims) -}}
 {{- end -}}
 {{- else if lt (include "kvd.bytes" $wanted | int64) (include "kvd.bytes" $was | int64) -}}
 {{- fail (printf "persistence.size=%s: the volumes have %s, and cannot shrink. Nothing was changed. Add --set persistence.size=%s" $wanted $was $was) -}}

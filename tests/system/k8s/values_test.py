@@ -218,7 +218,9 @@ def test_restore_from_a_local_file(release, folder, report):
 
 def test_first_install_with_a_missing_storage_class(release, report):
     def install(storage_class, **values):
-        release.install(wait=False, persistence={"size": "1Gi", "storageClass": storage_class}, **values)
+        # With this retention policy, a careless deletion of the StatefulSet would delete the data.
+        persistence = {"size": "1Gi", "storageClass": storage_class, "retentionPolicy": {"whenDeleted": "Delete"}}
+        release.install(wait=False, persistence=persistence, **values)
 
     def volumes():
         return {claim["metadata"]["name"]: claim["spec"].get("volumeName") for claim in release.get("pvc")["items"]}
@@ -239,6 +241,7 @@ def test_first_install_with_a_missing_storage_class(release, report):
     install("missing", replicaCount=5)
     await_condition("five pods", lambda: len(release.pods()) == 5)
     release.shell(advice)
+    release.shell(advice)  # It must be safe to repeat.
     assert (volumes(), uids(release)) == (bound, pods)
     install("", replicaCount=5)
     release.ready(5)

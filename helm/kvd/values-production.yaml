@@ -13,8 +13,8 @@ persistence: {size: 50Gi}
 resources:
   requests: {cpu: "1", memory: 4Gi}
   limits: {memory: 4Gi}
-terminationGracePeriodSeconds: 660
-shutdown: {quorumGuardMaxWait: 600s}
+# A stopping member waits up to 10 minutes for the others to have a quorum without it.
+config: {shutdown-guard-max-wait: 600s}
 # For a continuous backup (docs/kubernetes-backups.md), add:
 # backup: {url: "s3://bucket/kvd", secretName: kvd-backup}
 # With the Prometheus operator, add:

@@ -1,379 +1,301 @@
-# Settings of the chart. Flags of kvd that have no setting here go into `config`.
-# <name> stands for the name of the objects, which is kvd for a release named kvd.
+# <name> below stands for the name of the chart's objects, which is kvd for a release named kvd.
 
-## The ten that most installations set
+## Common settings
 
-# -- Number of members. `kubectl scale` can change it too, up and down. 0 stops all members and
-# keeps their data.
+# -- Number of members. Use an odd number; 0 stops all members and keeps their data.
 replicaCount: 3
 
-# -- The image of the members. Every node must have it or be able to pull it.
 image:
-  # -- The host of the registry, such as `registry.example`. Empty: the repository has the whole name.
+  # -- Registry host, such as `registry.example`. Leave it empty if the repository includes the host.
   registry: ""
-  # -- The name of the image.
+  # -- Image name.
   repository: kvd
-  # -- Default: the chart's appVersion.
+  # -- Image tag. Defaults to the chart's appVersion.
   tag: ""
-  # -- `sha256:…`. Overrides the tag.
+  # -- Image digest (`sha256:…`), which overrides the tag.
   digest: ""
   # -- `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
   # -- Secrets for a private registry, as `[my-registry]` or `[{name: my-registry}]`.
   pullSecrets: []
 
-# -- The volume of each member. The data may take two fifths of its size.
 persistence:
-  # -- false: use an emptyDir. The data is lost when the pod is deleted or moves to another node.
+  # -- Give each member a PersistentVolume. Otherwise its data is in an emptyDir, and is lost with the pod.
   enabled: true
-  # -- The size of each volume. To change it later, the error of `helm upgrade` prints the commands.
+  # -- Size of each volume. kvd uses up to 40% of it for data and keeps the rest for compaction and snapshots.
   size: 10Gi
-  # -- Choose one with fast fsync. Empty uses the cluster's default, and `-` binds only to existing
-  # volumes that have no class.
+  # -- Choose a StorageClass with fast fsync. Empty uses the default class, and `-` binds only to existing
+  # volumes without a class.
   storageClass: ""
   # -- `ReadWriteOnce` or `ReadWriteOncePod`.
   accessModes: [ReadWriteOnce]
-  # -- Labels of the claims.
+  # -- Labels for the PersistentVolumeClaims.
   labels: {}
-  # -- Annotations of the claims.
+  # -- Annotations for the PersistentVolumeClaims.
   annotations: {}
-  # -- What happens to the volumes when the StatefulSet is deleted: Retain or Delete. Scaling down
-  # always keeps them.
+  # -- Whether to `Retain` or `Delete` the volumes when the StatefulSet is deleted. Scaling down always keeps them.
   retentionPolicy: {whenDeleted: Retain}
 
 resources:
-  # -- What the scheduler reserves for each member.
+  # -- Resource requests for each member.
   requests: {cpu: 250m, memory: 512Mi}
-  # -- kvd sizes its caches by the memory limit. Do not set a CPU limit: throttled members miss
-  # heartbeats, which causes elections.
+  # -- kvd sizes its caches to fit the memory limit. Avoid a CPU limit, because a throttled member misses
+  # heartbeats and causes elections.
   limits: {memory: 1Gi}
 
+# -- Any other kvd flag, without its dashes; see docs/flags.md. For example: `quota-backend-bytes: 4Gi`,
+# `election-timeout: 2500` or `log-format: json`. Changing `log-level` or `quota-backend-bytes` doesn't restart
+# the pods. The chart's own defaults are `auto-compaction-retention: 1h`, `busy-poll: false`, `shutdown-delay: 5s`,
+# `shutdown-drain-timeout: 15s` and `shutdown-guard-max-wait: 120s`.
+config: {}
+
+# -- The Service <name>, which clients connect to.
+service:
+  # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two require authentication or allowUnauthenticated.
+  type: ClusterIP
+  # -- Client port.
+  port: 2379
+  # -- Node port. With 0, Kubernetes picks one.
+  nodePort: 0
+  # -- Networks that may reach the load balancer, such as `[192.0.2.0/24]`. Empty allows all.
+  loadBalancerSourceRanges: []
+  # -- Load balancer implementation.
+  loadBalancerClass: ""
+  # -- Set to `Local` to preserve the source addresses of external clients.
+  externalTrafficPolicy: ""
+  # -- Allow a NodePort or LoadBalancer without authentication. Anyone who reaches it can then read and change
+  # every key.
+  allowUnauthenticated: false
+  # -- Annotations for the Service, such as those of a cloud load balancer.
+  annotations: {}
+  # -- `SingleStack`, `PreferDualStack` or `RequireDualStack`, for all Services.
+  ipFamilyPolicy: ""
+  # -- `IPv4`, `IPv6` or both, for all Services.
+  ipFamilies: []
+  # -- Set to `PreferClose` to send clients to a member in their own zone.
+  trafficDistribution: ""
+
+metrics:
+  # -- Have the Prometheus operator scrape the members. Enable either this or podMonitor.
+  serviceMonitor: {enabled: false, interval: 30s, labels: {}}
+  # -- Use a PodMonitor instead.
+  podMonitor: {enabled: false, interval: 30s, labels: {}}
+  # -- If Prometheus discovers the pods in another way, give the PromQL matchers that select this release's
+  # members, such as `job="pods", namespace="shop", app="kvd"`. The alerts and the dashboard use them.
+  selector: ""
+  # -- Alerting rules for the Prometheus operator; see docs/alerts.md.
+  prometheusRule:
+    # -- Create the PrometheusRule.
+    enabled: false
+    # -- Labels for the PrometheusRule, if your Prometheus selects rules by label.
+    labels: {}
+    # -- Labels to add to each alert, such as `team: storage`.
+    alertLabels: {}
+    # -- URL of your copy of docs/alerts.md. Each alert links to its section there.
+    runbookUrl: docs/alerts.md
+    # -- Alerts to leave out, such as `KvdSlowPeer`.
+    disabled: []
+  # -- A ConfigMap with a Grafana dashboard, which Grafana's sidecar finds by its labels.
+  dashboard: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
+
+## Security
+
 tls:
-  # -- TLS on the client port. Set one of generate, secretName and issuerRef. A renewed certificate
-  # is used without a restart. The admin port (probes and metrics) has no TLS and needs no login.
+  # -- To enable TLS on the client port, set one of generate, secretName and issuerRef. Renewed certificates are
+  # picked up without a restart. The admin port (probes and metrics) has neither TLS nor authentication.
   client:
-    # -- The members create a CA, and sign and renew their certificates themselves. Clients trust the
-    # entry ca.crt of the ConfigMap <name>-auto-ca.
+    # -- Let the members create a CA, and issue and renew their own certificates. Clients trust ca.crt in the
+    # ConfigMap <name>-auto-ca.
     generate: false
-    # -- A Secret with the entries tls.crt, tls.key and ca.crt. The certificate must be valid for
+    # -- Your own Secret with tls.crt, tls.key and ca.crt. The certificate must be valid for
     # <name>.<namespace>.svc, *.<name>-peer.<namespace>.svc and localhost.
     secretName: ""
-    # -- An issuer of cert-manager, such as `{name: my-ca, kind: ClusterIssuer}`. It must provide
-    # ca.crt. The certificate goes into the Secret <name>-tls.
+    # -- A cert-manager issuer that provides ca.crt, such as `{name: my-ca, kind: ClusterIssuer}`. The certificate
+    # is stored in the Secret <name>-tls.
     issuerRef: {}
-    # -- Further names for the certificate from generate or issuerRef, such as that of a LoadBalancer.
-    # With generate, an IP address works too.
+    # -- Additional names for a generated or issued certificate, such as a load balancer's. With generate, IP
+    # addresses work too.
     extraDnsNames: []
-    # -- Also accepts clients without TLS on the same port, while you move them to TLS.
+    # -- Also accept plaintext on the same port while you move clients to TLS.
     allowPlaintext: false
-    # -- Mutual TLS (mTLS): accepts only clients with a certificate from ca.crt. With auth.enabled, its
-    # common name is a user. kvctl in the pods uses the server's certificate, which must then be valid
-    # for clients too.
+    # -- Require a client certificate signed by ca.crt (mutual TLS). With auth.enabled, its common name is the
+    # user. kvctl in the pods presents the server certificate, so that must allow client authentication too.
     requireCertificates: false
 
 auth:
-  # -- The members create the user root and make all clients log in. Setting this back to false does
-  # not disable authentication. kvctl in the pods logs in as root, through KVCTL_USER and
-  # KVCTL_PASSWORD_FILE. So everybody who may run `kubectl exec` there is root.
+  # -- Create the root user and require clients to authenticate. Setting this back to false doesn't turn
+  # authentication off. kvctl in the pods runs as root, so anyone who can `kubectl exec` into them is root.
   enabled: false
-  # -- Users by name, such as `shop: {passwordKey: shop, readwrite: [/shop/], read: [/config/]}`. Each has
-  # one of `passwordKey` (an entry of usersSecretName), `serviceAccount` (NAME or NAMESPACE/NAME; may be a
-  # template) and `certificate: true`. `roles` may list root and kvd:observer. Changes apply without a restart.
+  # -- Users and their key prefixes, such as `shop: {passwordKey: shop, readwrite: [/shop/], read: [/config/]}`.
+  # Each needs one of `passwordKey` (a key in usersSecretName), `serviceAccount` (NAME or NAMESPACE/NAME, templated)
+  # and `certificate: true`. `roles` can list root and kvd:observer. Changes apply without a restart.
   users: {}
-  # -- Your Secret with the passwords of these users; may be a template. Default: <name>-users.
+  # -- Your Secret with these users' passwords (templated). Defaults to <name>-users.
   usersSecretName: ""
-  # -- A Secret whose entry `password` is root's password. By default, the members create a password
-  # and keep it in the Secret <name>-root. To change the password, change the Secret.
+  # -- Your Secret with the root password in its `password` key. By default the members generate one and store it
+  # in the Secret <name>-root. To change the password, edit the Secret.
   secretName: ""
-  # -- Lets pods log in with a ServiceAccount token for this audience, such as `kvd`. Needs TLS.
+  # -- Let pods authenticate with a ServiceAccount token for this audience, such as `kvd`. Requires TLS.
   serviceAccountAudience: ""
+
+# -- Per-prefix quotas, such as `/shop/: {bytes: 1Gi, keys: 100000, writes-per-second: 500}`. Prefixes must not
+# overlap. Changes apply without a restart.
+quotas: {}
+
+peer:
+  # -- Members always encrypt and authenticate their connections with a shared key, which they generate and store
+  # in the Secret <name>-peer. To use your own, name a Secret whose `keys` key holds the output of `kvctl peer-key`.
+  # For a running cluster, it must include the current key.
+  secretName: ""
+
+networkPolicy:
+  # -- Open the peer port only to members, and the client port only to the release's namespace until clients must
+  # use both TLS and authentication. The admin port is open to all.
+  enabled: true
+  # -- NetworkPolicyPeers that may reach the client port instead, such as `{namespaceSelector: {}}`.
+  allowClientsFrom: []
+  # -- NetworkPolicyPeers that may reach the admin port.
+  allowMetricsFrom: []
+
+# -- The pods' ServiceAccount. To use an existing one, set `create: false` and its `name`.
+serviceAccount: {create: true, name: "", annotations: {}}
+
+# -- Create the Role and RoleBinding that the members need. If you turn this off, grant their ServiceAccount the
+# rules in templates/role.yaml yourself.
+rbac: {create: true}
+
+# -- The pods' `securityContext`. For OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# -- The kvd container's `securityContext`.
+containerSecurityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+## Backup and recovery
 
 # -- Continuous backup; see docs/kubernetes-backups.md.
 backup:
-  # -- `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`. Or `file:///path` on a volume of
-  # extraVolumeMounts that all pods share. Empty: no backup.
+  # -- Where to back up: `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`, or `file:///path` on a
+  # volume in extraVolumeMounts that all pods share.
   url: ""
-  # -- A Secret whose entry `keys` is the output of `kvctl backup key`. Its optional entry `credentials`
-  # is a credentials file of AWS. Changes of the entries apply without a restart. Without the Secret,
-  # the backup is not encrypted.
+  # -- A Secret with the output of `kvctl backup key` in `keys`, and optionally an AWS credentials file in
+  # `credentials`. Without it, the backup isn't encrypted. Changes to the Secret apply without a restart.
   secretName: ""
-  # -- true: the certificate of the S3 server is checked with the entry `ca.crt` of that Secret.
+  # -- Verify the S3 server's certificate against `ca.crt` in that Secret.
   privateCa: false
-  # -- How far back a restore can go.
+  # -- How far back you can restore.
   retention: 7d
   # -- How often new writes are uploaded.
   interval: 10s
 
-# -- The Service <name> for clients.
-service:
-  # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two need a login, or allowUnauthenticated.
-  type: ClusterIP
-  # -- The port that clients connect to.
-  port: 2379
-  # -- The port on each node. 0: Kubernetes chooses one.
-  nodePort: 0
-  # -- The networks that may reach the LoadBalancer, such as `[192.0.2.0/24]`. Empty: all.
-  loadBalancerSourceRanges: []
-  # -- Selects the implementation of the LoadBalancer.
-  loadBalancerClass: ""
-  # -- `Local` preserves the addresses of clients outside Kubernetes. Default: `Cluster`.
-  externalTrafficPolicy: ""
-  # -- Permits a NodePort or LoadBalancer although clients need no login. Everybody who reaches it can
-  # then read and change every key.
-  allowUnauthenticated: false
-  # -- Annotations of the Service, for example for the cloud's load balancer.
-  annotations: {}
-  # -- `SingleStack`, `PreferDualStack` or `RequireDualStack`. Applies to all Services.
-  ipFamilyPolicy: ""
-  # -- `IPv4`, `IPv6` or both. Applies to all Services.
-  ipFamilies: []
-  # -- `PreferClose` sends clients to a member in their own zone.
-  trafficDistribution: ""
-
-# -- How pods are spread over hosts. soft: two pods share a host only if there is no other. hard:
-# they never share one; a pod without a host of its own stays pending. For zones, soft always
-# applies.
-spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
-
-metrics:
-  # -- Tells the Prometheus operator to scrape the members. Enable either this or podMonitor.
-  serviceMonitor: {enabled: false, interval: 30s, labels: {}}
-  # -- The same with a PodMonitor.
-  podMonitor: {enabled: false, interval: 30s, labels: {}}
-  # -- If Prometheus finds the pods in another way: the PromQL matchers that select exactly the members
-  # of this release, such as `job="pods", namespace="shop", app="kvd"`. Alerts and dashboard use them.
-  selector: ""
-  # -- The alerts of docs/alerts.md, for the Prometheus operator.
-  prometheusRule:
-    # -- Creates the PrometheusRule.
-    enabled: false
-    # -- Labels of the object. Your Prometheus may select its rules by them.
-    labels: {}
-    # -- Labels of each alert, such as `team: storage`.
-    alertLabels: {}
-    # -- The URL of your copy of docs/alerts.md. Each alert links to its section there.
-    runbookUrl: docs/alerts.md
-    # -- Names of alerts to leave out, such as `KvdSlowPeer`.
-    disabled: []
-  # -- A ConfigMap with a Grafana dashboard. Grafana's sidecar finds it by its labels.
-  dashboard: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
-
-## Data and limits
-
-storage:
-  # -- Maximum size of the data, in bytes or with a unit (`4Gi`). Above it, writes are refused until an
-  # operator has deleted keys, compacted, and disarmed the NOSPACE alarm. By default the only limit is
-  # 40% of the volume, which raises no alarm. Changes apply without a restart.
-  quotaBackendBytes: ""
-
-# -- How much history to keep. periodic: a duration; revision: a number of revisions. 0 keeps all.
-compaction: {mode: periodic, retention: 1h}
-
-# -- Quotas by prefix, such as `/shop/: {bytes: 1Gi, keys: 100000, writes-per-second: 500}`. Prefixes
-# may not overlap. Changes apply without a restart.
-quotas: {}
-
-# -- debug, info, warn or error. Changes apply without a restart.
-logLevel: info
-
-# -- Further flags of kvd, by name and without dashes, such as `max-request-bytes: 3Mi`. See
-# `kvd --help-all`. For logs, there are `log-format: json` and `audit-log: stdout`.
-config: {}
-
-## Restore and recovery
-
-# -- Creates the cluster from a backup of kvd or etcd if all volumes are empty. Has no effect on an
-# existing cluster.
+# -- Bootstrap the cluster from a kvd or etcd backup if all volumes are empty. An existing cluster is never affected.
 restore:
-  # -- Turns the restore on. Set one source with it.
+  # -- Turn the restore on. It needs exactly one source: pvc, upload or url.
   enabled: false
   source:
-    # -- PersistentVolumeClaim that contains the backup, and the path of the file in it. Every pod
-    # mounts it read-only.
+    # -- A PersistentVolumeClaim and the path of the backup file in it. Every pod mounts it read-only.
     pvc: {claim: "", file: ""}
-    # -- Instead: the pods wait until you send the backup to the first one, with
-    # `kubectl exec -i POD -- kvctl snapshot restore - < FILE`. Give that command --bump-revision.
+    # -- Wait until you send the file with `kubectl exec -i POD -- kvctl snapshot restore - < FILE`.
     upload: false
-    # -- Instead: the URL of a continuous backup. Key and credentials come from backup.secretName.
+    # -- The URL of a continuous backup. The key and credentials come from backup.secretName.
     url: ""
-    # -- With url: the cluster to restore, in hex digits (use --set-string). Required if the URL holds
-    # several clusters. `kvctl backup list` prints them.
+    # -- The cluster to restore if the URL holds several, as printed by `kvctl backup list`. Use --set-string.
     clusterId: ""
-    # -- With url: restore up to this time (`2026-05-04T12:30:00Z`). Default: the newest state.
+    # -- Restore the URL's state at this time (`2026-05-04T12:30:00Z`) instead of the latest.
     time: ""
-    # -- With url, instead of time: restore up to this revision.
+    # -- Restore the URL's state at this revision instead of the latest.
     revision: 0
-  # -- How far revisions continue above those of the backup. Clients that watched the lost cluster
-  # then read everything again.
+  # -- Added to the backup's revision, so that clients of the lost cluster notice and reload. For an upload, pass
+  # --bump-revision to kvctl instead.
   bumpRevision: 1000000000
 
-# -- If the quorum is lost for good: the pod that continues alone, and the ID of the cluster to give
-# up. `kvctl recover plan` prints both. Takes effect once, at the next start of the pod. Changes do
-# not restart pods.
+# -- After a permanent loss of quorum, the pod that continues alone and the ID of the cluster to abandon, as printed
+# by `kvctl recover plan`. It takes effect once, when you next restart that pod.
 recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
-bootstrap:
-  # -- What to do if all volumes are lost, but the ConfigMap <name>-cluster or the backup shows that
-  # there was a cluster: `halt`, or `restore` the newest state under `backup.url`. By default, pods
-  # with persistence halt. Pods without it restore if there is a `backup.url`, and otherwise start empty.
-  onTotalLoss: ""
-  # -- Keeps members of different releases from creating a cluster together by mistake. Not
-  # confidential. Default: namespace/name.
-  token: ""
-  # -- An existing Secret that contains the token. Replaces `token`.
-  tokenSecret: {name: "", key: token}
+## Scheduling and updates
 
-## Network and permissions
+# -- With mode `soft`, two members share a node only if there is no other. With `hard` they never do, and a pod
+# without a node of its own stays Pending. Spreading over zones is always soft.
+spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
 
-networkPolicy:
-  # -- Only members can connect to the peer port. The client port is open to the release's
-  # namespace. It is open to all if clients use TLS and must authenticate (auth.enabled or
-  # tls.client.requireCertificates). The admin port is open to all. The lists below replace these
-  # defaults.
-  enabled: true
-  # -- Who may connect to the client port: NetworkPolicyPeers, such as `{namespaceSelector: {}}`.
-  allowClientsFrom: []
-  # -- The same for the admin port.
-  allowMetricsFrom: []
-
-# -- The DNS domain of the Kubernetes cluster. The names in the certificate and the allowed
-# WebSocket origins use it.
-clusterDomain: cluster.local
-
-peer:
-  # -- Members always encrypt and authenticate their connections with a shared key. By default, they
-  # create it and keep it in the Secret <name>-peer. To use your own, name a Secret whose entry `keys`
-  # is the output of `kvctl peer-key`. For a running cluster, it must contain the current key.
-  secretName: ""
-
-# -- The ServiceAccount of the pods. With `create: false`, `name` is one that exists.
-serviceAccount: {create: true, name: "", annotations: {}}
-
-# -- Creates a Role that lets members read the StatefulSet, and read and patch <name>-cluster,
-# <name>-peer, <name>-root and <name>-auto-ca. Without it, set peer.secretName.
-rbac: {create: true}
-
-# -- The `securityContext` of the pods.
-podSecurityContext:
-  # -- Refuses to start the container as root.
-  runAsNonRoot: true
-  # -- The user of the process.
-  runAsUser: 65532
-  # -- The group of the process.
-  runAsGroup: 65532
-  # -- The group that owns the volumes.
-  fsGroup: 65532
-  # -- Skips the change of ownership if the volume has the group already.
-  fsGroupChangePolicy: OnRootMismatch
-  # -- The filter of system calls.
-  seccompProfile: {type: RuntimeDefault}
-
-# -- The `securityContext` of kvd's container.
-containerSecurityContext:
-  # -- kvd needs no further privileges.
-  allowPrivilegeEscalation: false
-  # -- kvd writes only to its volumes.
-  readOnlyRootFilesystem: true
-  # -- kvd needs none.
-  capabilities: {drop: [ALL]}
-
-## Placement
-
-# -- The `nodeSelector` of the pods.
-nodeSelector: {}
-
-# -- The `tolerations` of the pods.
-tolerations: []
-
-# -- The `affinity` of the pods.
-affinity: {}
-
-# -- Replaces the constraints that `spread` creates.
+# -- The pods' `topologySpreadConstraints`, which replace `spread`.
 topologySpreadConstraints: []
 
-# -- The `priorityClassName` of the pods.
+# -- The pods' `affinity`.
+affinity: {}
+
+# -- The pods' `nodeSelector`.
+nodeSelector: {}
+
+# -- The pods' `tolerations`.
+tolerations: []
+
+# -- The pods' `priorityClassName`.
 priorityClassName: ""
 
-## Updates and shutdown
-
-# -- An update reaches only pods with this number or a higher one. Use it to try an update on some
-# pods.
+# -- Update only the pods whose ordinal is at least `partition`, to try a change on some members first.
 updateStrategy: {partition: 0}
 
-# -- How long a restarted pod must be ready before an update restarts the next one.
+# -- How long a restarted pod must be ready before an update moves on to the next.
 minReadySeconds: 10
 
-# -- Must be at least shutdown.quorumGuardMaxWait + delay + drainTimeout + 30 s.
-terminationGracePeriodSeconds: 180
-
-shutdown:
-  # -- How long a stopping member still serves after it reports that it is not ready. Gives clients
-  # time to switch to another member.
-  delay: 5s
-  # -- How long it may take to answer the requests in flight.
-  drainTimeout: 15s
-  # -- How long a stopping member waits until the others have a quorum without it. 0s: do not wait.
-  quorumGuardMaxWait: 120s
-
-# -- Times and thresholds of the probes, such as `readiness: {periodSeconds: 2}`.
+# -- Overrides for probe timings and thresholds, such as `liveness: {failureThreshold: 12}`.
 probes: {startup: {}, liveness: {}, readiness: {}}
 
-# -- The PodDisruptionBudget. It lets one pod be away at a time.
-pdb: {unhealthyPodEvictionPolicy: IfHealthyBudget}
+## Names, labels and extensions
 
-## Membership and Raft
-
-# -- Permits an even number of voters. It tolerates no more failures than one voter less.
-allowEvenReplicas: false
-
-# -- The leader priority of each pod, from pod 0 on, such as `[2, 1, 0]`. The healthy voter with the
-# highest one leads. Further pods have 1.
-leaderPriorities: []
-
-membership:
-  # -- How members learn the wanted number of members.
-  # apiserver: they read `replicas` of the StatefulSet from the API server.
-  # file: from a ConfigMap that only helm changes. Needs no access to the API server.
-  # none: new members join, and only `kvctl member remove` removes members.
-  desiredReplicas: {source: apiserver}
-  # -- Permits more members than maxVoters. The surplus members are standbys: they serve clients,
-  # but do not vote.
-  standbyLearners: false
-  # -- How many members may have a vote. With standbyLearners, lowering it turns voters into standbys.
-  maxVoters: 7
-
-# -- In milliseconds. Increase both on slow networks. The election timeout must be at least five
-# times the heartbeat interval.
-raft: {heartbeatInterval: 100, electionTimeout: 1000}
-
-# -- true: busy threads poll for the next request instead of sleeping. This lowers the latency, but a
-# member may then use three whole cores. Raise resources.requests.cpu with it.
-busyPoll: false
-
-## Names and labels
-
-# -- Replaces the chart's name in the names and labels of the objects.
+# -- Replaces the chart name in object names and labels.
 nameOverride: ""
 
-# -- The name of the objects, <name>. Default: from the names of release and chart.
+# -- Replaces <name>, which is otherwise derived from the release and chart names.
 fullnameOverride: ""
 
-# -- The namespace of the objects. Default: that of the release. If it differs, the chart records it in a Secret in the release's namespace.
-namespaceOverride: ""
+# -- The Kubernetes cluster's DNS domain, used in certificates and allowed WebSocket origins.
+clusterDomain: cluster.local
 
-# -- Labels of all objects.
+# -- Labels for all objects.
 commonLabels: {}
 
-# -- Annotations of all objects.
+# -- Annotations for all objects.
 commonAnnotations: {}
 
-# -- Further labels of the pods.
+# -- Additional pod labels.
 podLabels: {}
 
-# -- Further annotations of the pods.
+# -- Additional pod annotations.
 podAnnotations: {}
 
-# -- Shared with a parent chart.
+# -- Additional environment variables for the kvd container.
+extraEnv: []
+
+# -- Additional pod volumes.
+extraVolumes: []
+
+# -- Additional volume mounts for the kvd container.
+extraVolumeMounts: []
+
+# -- Additional containers.
+sidecars: []
+
+# -- Init containers.
+initContainers: []
+
+# -- Any other pod template fields, such as `merge: {spec: {runtimeClassName: gvisor}}`. Lists replace the chart's.
+podTemplate: {merge: {}}
+
+# -- Additional Kubernetes objects. Strings are rendered as templates.
+extraObjects: []
+
+# -- Values shared with a parent chart.
 global:
   # -- Overrides image.registry.
   imageRegistry: ""
@@ -381,26 +303,3 @@ global:
   imagePullSecrets: []
   # -- Overrides persistence.storageClass.
   storageClass: ""
-
-## Additions
-
-# -- Further environment variables of kvd's container.
-extraEnv: []
-
-# -- Further volumes of the pods.
-extraVolumes: []
-
-# -- Further mounts of kvd's container.
-extraVolumeMounts: []
-
-# -- Further containers of the pods.
-sidecars: []
-
-# -- Init containers of the pods.
-initContainers: []
-
-# -- Fields that are merged into the pod template and override it.
-podTemplate: {merge: {}}
-
-# -- Additional Kubernetes objects. Strings are rendered as templates.
-extraObjects: []

@@ -83,7 +83,7 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
         "clients need no login" + set("--auth-root-password-file", "auth.enabled=true" + in_order));
     expect(settings.auto_compaction(), "compaction",
            "the history grows until a client compacts it" +
-               set("--auto-compaction-retention=1h", "compaction.retention=1h") +
+               set("--auto-compaction-retention=1h", "config.auto-compaction-retention=1h") +
                ", unless the client is Kubernetes");
     if (!expect(member.has_backup(), "backup",
                 "there is no continuous backup" + set("--backup-url", "backup.url")))

@@ -5,7 +5,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The flags of kvd for the continuous backup, and for the point of it to restore. */}}
+{{/* The flags of kvd for the continuous backup and for a restore. */}}
 {{- define "kvd.backupConfig" -}}
 {{- if .Values.backup.url }}
 backup-url: {{ quote .Values.backup.url }}
@@ -15,7 +15,11 @@ backup-retention: {{ .Values.backup.retention }}
 {{- if include "kvd.backupSecret" . }}
 backup-key-file: /run/kvd/backup/keys
 {{- end }}
-{{- if .Values.restore.enabled }}
+{{- if and .Values.restore.enabled .Values.restore.source.upload }}
+restore-from: "-"
+{{- else if .Values.restore.enabled }}
+restore-from: {{ .Values.restore.source.url | default (print "/restore/" .Values.restore.source.pvc.file) | quote }}
+restore-bump-revision: {{ int64 .Values.restore.bumpRevision }}
 {{- with .Values.restore.source.clusterId }}
 restore-cluster-id: {{ quote . }}
 {{- end }}

@@ -13,10 +13,6 @@ name ends in a part of its hash, so that two long names remain different. */}}
 {{- $full -}}
 {{- end -}}
 
-{{- define "kvd.namespace" -}}
-{{- default .Release.Namespace .Values.namespaceOverride -}}
-{{- end -}}
-
 {{/* Must never change, because the selector of a StatefulSet cannot. Here and elsewhere, toYaml
 quotes a name that YAML would read as a boolean or a number, such as n or 123. */}}
 {{- define "kvd.selector" -}}
@@ -56,7 +52,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- define "kvd.metadata" -}}
 {{- $root := index . 0 -}}
 name: {{ print (include "kvd.fullname" $root) (index . 1) | toYaml }}
-namespace: {{ include "kvd.namespace" $root | toYaml }}
+namespace: {{ toYaml $root.Release.Namespace }}
 labels:
   {{- include "kvd.labels" $root | nindent 2 }}
   {{- if gt (len .) 3 }}{{ with index . 3 }}
@@ -96,11 +92,6 @@ annotations:
 {{- with uniq $secrets }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
-{{/* Not empty if the pods use the API server. */}}
-{{- define "kvd.usesApiServer" -}}
-{{- if or (eq .Values.membership.desiredReplicas.source "apiserver") .Values.rbac.create .Values.auth.serviceAccountAudience -}}yes{{- end -}}
-{{- end -}}
-
 {{/* Converts a size such as 10Gi to bytes. The API server writes 1.1Gi in thousandths, with the unit m. */}}
 {{- define "kvd.bytes" -}}
 {{- /* Numbers in a values file are floats. Printed directly, a large one would become 4.29e+09. */ -}}
@@ -112,14 +103,6 @@ annotations:
 {{- mulf (float64 $number) (index $units $unit) | floor | int64 -}}
 {{- else -}}
 {{- int64 $number -}}
-{{- end -}}
-{{- end -}}
-
-{{- define "kvd.quota" -}}
-{{- if ne (toString .Values.storage.quotaBackendBytes) "" -}}
-{{- include "kvd.bytes" .Values.storage.quotaBackendBytes -}}
-{{- else -}}
-0
 {{- end -}}
 {{- end -}}
 
@@ -136,7 +119,7 @@ annotations:
 Service that has the port, or after the PodMonitor. */}}
 {{- define "kvd.metricsSelector" -}}
 {{- $name := include "kvd.fullname" . -}}
-{{- $namespace := include "kvd.namespace" . -}}
+{{- $namespace := .Release.Namespace -}}
 {{- if .Values.metrics.selector -}}
 {{- .Values.metrics.selector -}}
 {{- else if .Values.metrics.serviceMonitor.enabled -}}
@@ -145,5 +128,50 @@ job="{{ $name }}-peer", namespace="{{ $namespace }}"
 job="{{ $namespace }}/{{ $name }}", namespace="{{ $namespace }}"
 {{- else -}}
 {{- fail "the alerts and the dashboard need the members' metrics: set metrics.serviceMonitor.enabled or metrics.podMonitor.enabled; if Prometheus finds the pods in another way, set metrics.selector" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The pods' affinity and topologySpreadConstraints. */}}
+{{- define "kvd.spread" -}}
+{{- $affinity := .Values.affinity -}}
+{{- $constraints := .Values.topologySpreadConstraints -}}
+{{- if not $constraints -}}
+  {{- $members := dict "matchLabels" (include "kvd.selector" . | fromYaml) -}}
+  {{- range list .Values.spread.zoneKey "kubernetes.io/hostname" -}}
+    {{- $constraints = append $constraints (dict "maxSkew" 1 "topologyKey" . "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $members) -}}
+  {{- end -}}
+  {{- /* The scheduler ignores both constraints on a node without a zone, so add an anti-affinity as well. */ -}}
+  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $members -}}
+  {{- $hard := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) -}}
+  {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) -}}
+  {{- $affinity = merge (deepCopy $affinity) (dict "podAntiAffinity" (ternary $hard $soft (eq .Values.spread.mode "hard"))) -}}
+{{- end -}}
+{{- toYaml (dict "affinity" $affinity "topologySpreadConstraints" $constraints) -}}
+{{- end -}}
+
+{{/* Kubernetes cannot change these templates, so they have none of the chart's own labels. */}}
+{{- define "kvd.claimTemplates" -}}
+{{- if .Values.persistence.enabled -}}
+- apiVersion: v1
+  kind: PersistentVolumeClaim
+  metadata:
+    name: data
+    {{- with .Values.persistence.labels }}
+    labels:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
+    {{- with .Values.persistence.annotations }}
+    annotations:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
+  spec:
+    accessModes:
+      {{- toYaml .Values.persistence.accessModes | nindent 6 }}
+    {{- with default .Values.persistence.storageClass .Values.global.storageClass }}
+    storageClassName: {{ ternary "" . (eq . "-") | toYaml }}
+    {{- end }}
+    resources:
+      requests:
+        storage: {{ .Values.persistence.size }}
 {{- end -}}
 {{- end -}}

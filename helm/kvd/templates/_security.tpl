@@ -34,7 +34,7 @@
 {{/* A list of the names of the Services and pods, as clients may write them. */}}
 {{- define "kvd.dnsNames" -}}
 {{- $name := include "kvd.fullname" . -}}
-{{- $ns := include "kvd.namespace" . -}}
+{{- $ns := .Release.Namespace -}}
 {{- range $host := list $name (print $name "-headless") (print "*." $name "-peer") }}
 {{- range list "" (print "." $ns) (print "." $ns ".svc") (print "." $ns ".svc." ($.Values.clusterDomain | default "cluster.local")) }}
 {{- /* Many verifiers refuse a wildcard above a single label. */}}
@@ -54,7 +54,7 @@ owner could then reach kvd through a browser. An http:// page must never use a b
 {{- define "kvd.serviceOrigins" -}}
 {{- if not .Values.tls.client.requireCertificates -}}
 {{- $name := include "kvd.fullname" . -}}
-{{- $qualified := printf "%s.%s.svc" $name (include "kvd.namespace" .) -}}
+{{- $qualified := printf "%s.%s.svc" $name .Release.Namespace -}}
 {{- $port := ternary "" (printf ":%d" (int .Values.service.port)) (eq (int .Values.service.port) 80) -}}
 {{- range list $name $qualified (print $qualified "." (.Values.clusterDomain | default "cluster.local")) }}
 - http://{{ . }}{{ $port }}

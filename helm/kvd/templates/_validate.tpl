@@ -5,38 +5,25 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) -}}
 {{- fail (printf "%s is not a valid name for a Service: it must start with a letter and contain only a-z, 0-9 and -; set fullnameOverride" $name) -}}
 {{- end -}}
-{{- $replicas := int64 $v.replicaCount -}}
-{{- $voters := ternary (min $replicas $v.membership.maxVoters) $replicas $v.membership.standbyLearners -}}
-{{- if and (gt $voters 0) (eq (mod $voters 2) 0) (not $v.allowEvenReplicas) -}}
-{{- fail (printf "%s=%d: an even number of voters tolerates no more failures than %d; choose an odd number, or set allowEvenReplicas=true" (ternary "replicaCount" "membership.maxVoters" (eq $voters $replicas)) $voters (sub $voters 1)) -}}
+{{- $flags := include "kvd.flags" . | fromYaml -}}
+{{- $maxVoters := get $flags "max-voters" | default 7 | int64 -}}
+{{- if and (gt (int64 $v.replicaCount) $maxVoters) (not (get $flags "standby-learners")) -}}
+{{- fail (printf "replicaCount=%d is more than config.max-voters=%d; increase that, or set config.standby-learners=true to run the surplus members without a vote" (int64 $v.replicaCount) $maxVoters) -}}
 {{- end -}}
-{{- if and (gt $replicas (int64 $v.membership.maxVoters)) (not $v.membership.standbyLearners) -}}
-{{- fail (printf "replicaCount=%d is more than membership.maxVoters=%d; increase maxVoters, or set membership.standbyLearners=true to run the surplus members without a vote" $replicas (int64 $v.membership.maxVoters)) -}}
+{{- $heartbeat := get $flags "heartbeat-interval" | default 100 | int64 -}}
+{{- $election := get $flags "election-timeout" | default 1000 | int64 -}}
+{{- if lt $election (mul 5 $heartbeat) -}}
+{{- fail (printf "config.election-timeout=%d must be at least 5 times config.heartbeat-interval=%d" $election $heartbeat) -}}
 {{- end -}}
-{{- if lt (int64 $v.raft.electionTimeout) (mul 5 (int64 $v.raft.heartbeatInterval)) -}}
-{{- fail (printf "raft.electionTimeout=%d must be at least 5 times raft.heartbeatInterval=%d" (int64 $v.raft.electionTimeout) (int64 $v.raft.heartbeatInterval)) -}}
+{{- $quota := get $flags "quota-backend-bytes" | int64 -}}
+{{- if and $quota (lt $quota 1048576) -}}
+{{- fail (printf "config.quota-backend-bytes is only %d bytes, which would stop all writes; give it a unit, such as 4Gi, and make it at least 1Mi" $quota) -}}
 {{- end -}}
-{{- $needed := add (include "kvd.seconds" $v.shutdown.quorumGuardMaxWait | int64) (include "kvd.seconds" $v.shutdown.delay | int64) (include "kvd.seconds" $v.shutdown.drainTimeout | int64) 30 -}}
-{{- if lt (int64 $v.terminationGracePeriodSeconds) $needed -}}
-{{- fail (printf "terminationGracePeriodSeconds=%d is shorter than shutdown.quorumGuardMaxWait + delay + drainTimeout + 30 s = %d; increase it, or reduce the others" (int64 $v.terminationGracePeriodSeconds) $needed) -}}
+{{- if and $quota $v.persistence.enabled (gt (add (mul 2 $quota) 1073741824) (include "kvd.bytes" $v.persistence.size | int64)) -}}
+{{- fail (printf "config.quota-backend-bytes=%d needs a volume of at least twice that size plus 1Gi, but persistence.size=%v; increase the volume or reduce the quota" $quota $v.persistence.size) -}}
 {{- end -}}
-{{- /* A member that is scaled down waits up to 45 s for its removal. */ -}}
-{{- $leaving := add 45 (include "kvd.seconds" $v.shutdown.drainTimeout | int64) 15 -}}
-{{- if lt (int64 $v.terminationGracePeriodSeconds) $leaving -}}
-{{- fail (printf "terminationGracePeriodSeconds=%d is too short for a scale-down, which needs shutdown.drainTimeout + 60 s = %d; increase it, or reduce the timeout" (int64 $v.terminationGracePeriodSeconds) $leaving) -}}
-{{- end -}}
-{{- $quota := include "kvd.quota" . | int64 -}}
-{{- if and (gt $quota 0) (lt $quota 1048576) -}}
-{{- fail (printf "storage.quotaBackendBytes is only %d bytes, which would stop all writes; give it a unit, such as 4Gi, and make it at least 1Mi" $quota) -}}
-{{- end -}}
-{{- if and $v.persistence.enabled (ne (toString $v.storage.quotaBackendBytes) "") -}}
-{{- $size := include "kvd.bytes" $v.persistence.size | int64 -}}
-{{- if gt (add (mul 2 $quota) 1073741824) $size -}}
-{{- fail (printf "storage.quotaBackendBytes=%v needs a volume of at least twice that size plus 1Gi, but persistence.size=%v; increase the volume or reduce the quota" $v.storage.quotaBackendBytes $v.persistence.size) -}}
-{{- end -}}
-{{- end -}}
-{{- if and (eq $v.membership.desiredReplicas.source "apiserver") (not $v.rbac.create) (not $v.serviceAccount.name) -}}
-{{- fail "membership.desiredReplicas.source=apiserver needs permission to get the StatefulSet: set rbac.create=true, or set serviceAccount.name to an account that has it, or use source=file" -}}
+{{- if and (eq (get $flags "bootstrap-on-total-loss") "restore") (not $v.backup.url) -}}
+{{- fail "config.bootstrap-on-total-loss=restore needs backup.url; set it, or choose halt" -}}
 {{- end -}}
 {{- $before := "" -}}
 {{- range $prefix, $limits := $v.quotas }}{{ if $limits -}}
@@ -48,9 +35,6 @@
 {{- end -}}
 {{- $before = $prefix -}}
 {{- end }}{{ end -}}
-{{- if and $v.bootstrap.token $v.bootstrap.tokenSecret.name -}}
-{{- fail "bootstrap.token and bootstrap.tokenSecret.name are both set; remove one of them" -}}
-{{- end -}}
 {{- if and $v.restore.enabled $v.restore.source.upload $v.restore.source.pvc.claim -}}
 {{- fail "restore.source.upload and restore.source.pvc.claim are both set; remove one of them" -}}
 {{- end -}}
@@ -82,15 +66,6 @@
 {{- fail (printf "%s=%s needs a volume that all pods share; add it to extraVolumes and extraVolumeMounts" $key $url) -}}
 {{- end -}}
 {{- end -}}
-{{- if and $v.restore.enabled (not $v.rbac.create) -}}
-{{- fail "restore.enabled=true needs rbac.create=true: members must read the ConfigMap that records whether there was a cluster before" -}}
-{{- end -}}
-{{- if and (not $v.rbac.create) (not $v.peer.secretName) -}}
-{{- fail "rbac.create=false needs peer.secretName, because the members cannot store a key themselves; create a Secret whose entry \"keys\" is the output of \"kvctl peer-key\"" -}}
-{{- end -}}
-{{- if and (not $v.rbac.create) $v.auth.enabled (not $v.auth.secretName) -}}
-{{- fail "rbac.create=false needs auth.secretName, because the members cannot store root's password themselves; create a Secret with the entry \"password\"" -}}
-{{- end -}}
 {{- if or (eq $v.peer.secretName (print $name "-peer")) (eq $v.auth.secretName (print $name "-root")) -}}
 {{- fail (printf "the Secrets %s-peer and %s-root belong to the chart; use another name in peer.secretName and auth.secretName" $name $name) -}}
 {{- end -}}
@@ -99,9 +74,6 @@
 {{- end -}}
 {{- if and $v.tls.client.generate (include "kvd.tlsSecret" .) -}}
 {{- fail "tls.client.generate excludes tls.client.secretName and tls.client.issuerRef; keep only one source of the certificate" -}}
-{{- end -}}
-{{- if and $v.tls.client.generate (not $v.rbac.create) -}}
-{{- fail "tls.client.generate needs rbac.create=true, because the members store their CA in a Secret" -}}
 {{- end -}}
 {{- if and $v.tls.client.extraDnsNames (not $v.tls.client.issuerRef) (not $v.tls.client.generate) -}}
 {{- fail "tls.client.extraDnsNames needs tls.client.issuerRef or tls.client.generate; otherwise put the names into your own certificate" -}}
@@ -147,12 +119,12 @@
 {{- fail (printf "config.%s: kvd has no such flag; config can set: %s" $key (join ", " $free)) -}}
 {{- end -}}
 {{- end -}}
-{{- $retention := include "kvd.retention" . -}}
-{{- if and (eq $v.compaction.mode "revision") (not (regexMatch "^[0-9]+$" $retention)) -}}
-{{- fail (printf "compaction.retention=%s: with compaction.mode=revision it must be a number of revisions, such as 10000" $retention) -}}
-{{- end -}}
-{{- if and (eq $v.compaction.mode "periodic") (regexMatch "^[0-9]+$" $retention) (gt (int64 $retention) 8760) -}}
-{{- fail (printf "compaction.retention=%s: with compaction.mode=periodic a number means hours, and this is more than a year; reduce it, or use mode revision" $retention) -}}
+{{- $retention := get $flags "auto-compaction-retention" | toJson | trimAll "\"" -}}
+{{- $byRevision := eq (get $flags "auto-compaction-mode") "revision" -}}
+{{- if and $byRevision (not (regexMatch "^[0-9]+$" $retention)) -}}
+{{- fail (printf "config.auto-compaction-retention=%s: in revision mode it must be a number of revisions, such as 10000" $retention) -}}
+{{- else if and (not $byRevision) (regexMatch "^[0-9]+$" $retention) (gt (int64 $retention) 8760) -}}
+{{- fail (printf "config.auto-compaction-retention=%s: in periodic mode a number means hours, and this is more than a year; reduce it, or set config.auto-compaction-mode=revision" $retention) -}}
 {{- end -}}
 {{- range $v.extraEnv -}}
 {{- if hasPrefix "KVD_" .name -}}

@@ -5,7 +5,7 @@
 {{- $dashboard := .Files.Get "monitoring/dashboard.json" | replace `job=\"$job\", namespace=\"$namespace\"` $selector | mustFromJson }}
 {{- $_ := set $dashboard.templating "list" (slice $dashboard.templating.list 0 1) }}
 {{- /* Grafana needs a different UID, title and file name for each release. */}}
-{{- $release := printf "%s/%s" (include "kvd.namespace" .) (include "kvd.fullname" .) }}
+{{- $release := printf "%s/%s" .Release.Namespace (include "kvd.fullname" .) }}
 {{- $_ := set $dashboard "uid" (print "kvd-" (sha256sum $release | trunc 12)) }}
 {{- $_ := set $dashboard "title" (printf "kvd (%s)" $release) }}
 apiVersion: v1

@@ -1,4 +1,7 @@
+{{- define "kvd.extraObjects" }}
 {{- range .Values.extraObjects }}
 ---
 {{ if kindIs "string" . }}{{ tpl . $ }}{{ else }}{{ toYaml . }}{{ end }}
 {{- end }}
+{{- end }}
+{{- include "kvd.extraObjects" . }}

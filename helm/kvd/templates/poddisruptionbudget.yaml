@@ -6,7 +6,7 @@ metadata:
   {{- include "kvd.metadata" (list . "") | nindent 2 }}
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: {{ .Values.pdb.unhealthyPodEvictionPolicy }}
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels:
       {{- include "kvd.selector" . | nindent 6 }}

@@ -8,7 +8,7 @@ spec:
     matchLabels:
       {{- include "kvd.selector" . | nindent 6 }}
   namespaceSelector:
-    matchNames: [{{ include "kvd.namespace" . | toYaml }}]
+    matchNames: [{{ toYaml .Release.Namespace }}]
   podMetricsEndpoints:
     - port: admin
       path: /metrics

@@ -8,9 +8,7 @@ roleRef:
   kind: Role
   name: {{ include "kvd.fullname" . | toYaml }}
 subjects:
-  {{- range prepend (include "kvd.formerServiceAccounts" . | fromYamlArray) (include "kvd.serviceAccount" .) | uniq }}
   - kind: ServiceAccount
-    name: {{ toYaml . }}
-    namespace: {{ include "kvd.namespace" $ | toYaml }}
-  {{- end }}
+    name: {{ include "kvd.serviceAccount" . | toYaml }}
+    namespace: {{ toYaml .Release.Namespace }}
 {{- end }}

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "kvd.serviceAccount" . | toYaml }}
-  namespace: {{ include "kvd.namespace" . | toYaml }}
+  namespace: {{ toYaml .Release.Namespace }}
   labels:
     {{- include "kvd.labels" . | nindent 4 }}
   {{- with merge (deepCopy .Values.serviceAccount.annotations) .Values.commonAnnotations }}

@@ -7,21 +7,13 @@ CASES = {
     "dev": ({}, [CHART / "values-dev.yaml"]),
     "production": ({}, [CHART / "values-production.yaml"]),
     "quickstart": ({}, [CHART / "../../client/examples/kubernetes/kvd-values.yaml"]),
-    "file-source": (
-        {
-            "membership": {"desiredReplicas": {"source": "file"}},
-            "rbac": {"create": False},
-            "peer": {"secretName": "my-keys"},
-        },
-        (),
-    ),
+    "own-role": ({"rbac": {"create": False}, "peer": {"secretName": "my-keys"}}, ()),
     "everything": (
         {
             "replicaCount": 5,
             "commonLabels": {"team": "storage"},
             "commonAnnotations": {"note": "x"},
             "image": {"registry": "registry.example", "tag": "1.2.3"},
-            "bootstrap": {"token": "secret"},
             "podLabels": {"pod": "label"},
             "podAnnotations": {"pod": "annotation"},
             "nodeSelector": {"disk": "fast"},
@@ -44,7 +36,6 @@ CASES = {
                 "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
                 "podMonitor": {"enabled": True},
             },
-            "busyPoll": True,
             "backup": {
                 "url": "s3://bucket/kvd?endpoint=https://s3.example&region=r",
                 "secretName": "my-backup",
@@ -56,7 +47,7 @@ CASES = {
                 "enabled": True,
                 "source": {"url": "s3://bucket/old", "clusterId": "1e5", "time": "2026-05-04T12:30:00Z"},
             },
-            "config": {"max-txn-ops": 256},
+            "config": {"max-txn-ops": 256, "busy-poll": True, "log-level": "debug"},
             "persistence": {"storageClass": "fast", "size": "100Gi", "labels": {"backup": "no"}},
             "tls": {
                 "client": {

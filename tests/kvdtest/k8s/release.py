@@ -6,12 +6,14 @@ import shlex
 import time
 
 import pytest
+import yaml
 
 from kvdtest.chart.helm import CHART
 from kvdtest.environment import ROOT
 from kvdtest.k8s.clients import Clients, kvctl
 from kvdtest.k8s.commands import TIMEOUT, await_condition, kubectl_json, sh
 from kvdtest.metrics import metric_in
+from kvdtest.printed import blocks
 
 # Small, so that five fit beside each other.
 VALUES = {
@@ -32,6 +34,7 @@ class Release:
         self.options = options
         self.namespace = namespace
         self.helm = "helm"
+        self.values_file = {}  # What the user of the docs would have in values.yaml.
 
     def __enter__(self):
         sh("kubectl", "delete", "namespace", self.namespace, "--ignore-not-found", "--wait")
@@ -59,6 +62,7 @@ class Release:
 
     def install(self, *flags, wait=True, chart=CHART, **overrides):
         waits = ("--wait", "--timeout", "5m") if wait else ()
+        self.values_file = json.loads(self.values(overrides))
         sh(
             self.helm,
             "upgrade",
@@ -74,6 +78,11 @@ class Release:
             stdin=self.values(overrides),
         )
         return self
+
+    def change(self, block):
+        """Adds a page's YAML block to the values file, and upgrades the release as the docs describe."""
+        self.values_file |= yaml.safe_load(block)
+        self.shell(blocks("docs/kubernetes.md", "Change a value")[0])
 
     def uninstall(self):
         sh(self.helm, "uninstall", "kvd", "-n", self.namespace, "--wait", "--timeout", "5m")
@@ -209,6 +218,7 @@ class Release:
     def shell(self, commands, check=True):
         """Runs the commands of a page at the top of the checkout, in the namespace of this release."""
         commands = re.sub(r"-n kvd(?= )", f"-n {self.namespace}", commands)
+        commands = commands.replace("-f values.yaml", f"-f <(echo {shlex.quote(json.dumps(self.values_file))})")
         return sh("bash", "-ec", f"cd {shlex.quote(str(ROOT))}\n{commands}", check=check)
 
     def in_volume(self, pod, command):

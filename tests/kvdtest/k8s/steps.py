@@ -436,18 +436,9 @@ def s3_server():
 
 def restore_as_the_page_says(release, url, lost):
     text = blocks("docs/kubernetes-repair.md", "From the continuous backup")[0]
-    for example, value in {
-        "\\\n": "",
-        "-n kvd": f"-n {release.namespace}",
-        "helm/kvd": shlex.quote(str(CHART)),
-        "s3://bucket/kvd": url,
-        "1f2e3d4c5b6a7988": lost,
-    }.items():
-        text = text.replace(example, value)
-    upgrade, delete, forget = map(shlex.split, text.splitlines())
-    sh(release.helm, *upgrade[1:])
-    sh(*delete)
-    await_condition("forget", lambda: (result := sh(*forget, check=False)).returncode == 0 or result.stderr)
+    *restart, forget = text.replace("s3://bucket/kvd", url).replace("1f2e3d4c5b6a7988", lost).splitlines()
+    release.shell("\n".join(restart))
+    await_condition("forget", lambda: (result := release.shell(forget, check=False)).returncode == 0 or result.stderr)
 
 
 def await_plan(release, pod, words):

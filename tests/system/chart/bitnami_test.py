@@ -40,9 +40,12 @@ def install(application, namespace, password):
 def test_the_chart_has_each_value_of_the_table():
     cells = re.findall(r"(?m)^\|.*?\|(.*?)\|", (ROOT / PAGE).read_text())
     names = re.findall("`(.*?)`", "".join(cells))
-    assert "compaction.mode" in names
+    assert "spread.mode" in names
     defaults = yaml.safe_load((CHART / "values.yaml").read_text())
     for name in names:
+        if name.startswith("config."):
+            assert f"`--{name.removeprefix('config.')}`" in (ROOT / "docs/flags.md").read_text()
+            continue
         values = defaults
         for part in name.split("."):
             assert part in values, name

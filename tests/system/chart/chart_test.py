@@ -79,18 +79,13 @@ def lines(text):
     return [line for line in text.splitlines() if line]
 
 
-@pytest.mark.parametrize("case", ["file-source", "everything"])
+@pytest.mark.parametrize("case", ["default", "everything"])
 def test_rendered_objects_match_the_golden_files(case):
     text = template(*CASES[case])
     golden = GOLDEN / f"{case}.yaml"
     if os.environ.get("KVD_REWRITE"):
         golden.write_text(text)
     assert lines(text) == lines(golden.read_text())
-
-
-def test_leader_priorities_go_to_the_pods_by_their_ordinals():
-    assert "leader-priority" not in settings_of(render())
-    assert settings_of(render({"leaderPriorities": [2, 1, 0]}))["leader-priority"] == "kvd-0=2,kvd-1=1,kvd-2=0"
 
 
 def test_pods_know_the_installed_chart_for_the_recovery_plan(folder):
@@ -147,30 +142,59 @@ def test_a_generated_password_stays_in_memory():
     assert next(v for v in volumes if v["name"] == "root")["emptyDir"]["medium"] == "Memory"
 
 
-def test_pods_without_api_access_get_no_token():
-    for source in ("file", "none"):
-        objects = render(
-            {
-                "membership": {"desiredReplicas": {"source": source}},
-                "rbac": {"create": False},
-                "peer": {"secretName": "mine"},
-            }
-        )
-        assert "serviceAccountToken" not in yaml.dump(pod_of(objects))
-        assert not [key for key in objects if key[0] in ("Role", "RoleBinding")]
-    objects = render()
-    assert not pod_of(objects)["spec"]["automountServiceAccountToken"]
-    assert "serviceAccountToken" in yaml.dump(pod_of(objects))
+def test_only_the_kvd_container_gets_the_api_token():
+    spec = pod_of(render({"sidecars": [{"name": "other"}]}))["spec"]
+    assert not spec["automountServiceAccountToken"]
+    assert ["apiserver" in str(container) for container in spec["containers"]] == [True, False]
+
+
+def test_without_rbac_only_the_role_and_its_binding_are_missing():
+    objects = render(SECURED)
+    del objects["Role", "kvd"], objects["RoleBinding", "kvd"]
+    assert render(SECURED | {"rbac": {"create": False}}) == objects
+
+
+def test_lookup_cannot_change_what_is_rendered():
+    """The Kubernetes scenarios compare the result too, with a real API server."""
+    templates = {path.name: path.read_text() for path in (CHART / "templates").rglob("*.*")}
+    checks = templates.pop("_upgrade.tpl")
+    others = "".join(templates.values())
+    assert "lookup" not in others
+    used = [name for name in re.findall(r'define "(.*?)"', checks) if f'"{name}"' in others]
+    assert used == ["kvd.validateUpgrade"] and others.count('$_ := include "kvd.validateUpgrade"') == 1
 
 
 def test_scaling_does_not_restart_pods():
-    for source in ("apiserver", "file"):
-        pods = [
-            pod_of(render({"replicaCount": count, "membership": {"desiredReplicas": {"source": source}}}))
-            for count in (0, 1, 3, 5, 7)
-        ]
-        for pod in pods:
-            assert pod == pods[0]
+    for count in 0, 1, 2, 5, 7:
+        assert pod_of(render({"replicaCount": count})) == pod_of(render())
+
+
+def test_the_grace_period_covers_the_shutdown():
+    for config, seconds in (
+        ({}, 180),
+        ({"shutdown-guard-max-wait": "10m", "shutdown-delay": "1m30s"}, 745),
+        ({"shutdown-guard-max-wait": "0s"}, 105),  # A member that is scaled down still waits for its removal.
+    ):
+        objects = render({"config": config})
+        assert pod_of(objects)["spec"]["terminationGracePeriodSeconds"] == seconds
+        assert settings_of(objects)["termination-grace-period"] == f"{seconds}s"
+
+
+def test_the_notes_fit_on_one_screen_and_name_what_is_missing():
+    def notes(values):
+        command = ["helm", "install", "kvd", CHART, "--dry-run=client", "--output=json", "--values=-"]
+        result = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True, check=True)
+        text = json.loads(result.stdout)["info"]["notes"]
+        assert len(text.splitlines()) <= 24 and max(map(len, text.splitlines())) <= 110, text
+        return text
+
+    worst = {"replicaCount": 2, "persistence": {"enabled": False}, "auth": {"enabled": True}}
+    worst |= {"restore": {"enabled": True, "source": {"upload": True}}}
+    worst |= {"tls": {"client": {"generate": True, "allowPlaintext": True}}}
+    for fact in "fewer than 3", "loses its data", "without TLS", "no backup", "snapshot restore", "kvd-root":
+        assert fact in notes(worst)
+    assert "auth.enabled=true" in notes({}) and "auth.enabled=true" not in notes(SECURED)
+    assert "odd number" in notes({"replicaCount": 4}) and "odd number" not in notes({})
 
 
 def test_a_setting_that_needs_a_restart_reaches_only_new_pods():
@@ -228,19 +252,23 @@ def test_the_quickstart_shows_the_files_of_its_example():
 
 
 def test_the_chart_accepts_the_values_of_the_pages(folder):
-    for heading in "Users", "A ServiceAccount", "A LoadBalancer or a NodePort":
-        (folder / "values.yaml").write_text(blocks("docs/connecting.md", heading)[0])
+    pages = [blocks("docs/connecting.md", h)[0] for h in ("Users", "A ServiceAccount", "A LoadBalancer or a NodePort")]
+    pages += [blocks("docs/alerts.md", "Set up")[0], blocks("docs/kubernetes-backups.md", "Back up on Kubernetes")[1]]
+    for values in pages:
+        (folder / "values.yaml").write_text(values)
         assert render(SECURED, files=[folder / "values.yaml"]) != render(SECURED)
 
 
-def test_each_restore_command_works_after_each_earlier_restore():
-    def options(text):
-        return shlex.split(re.search(r"--reuse-values (.*)", text.replace("\\\n", ""))[1])
+def test_the_chart_accepts_each_restore_command():
+    for heading in "From the continuous backup", "From a file on your machine", "From a claim":
+        command = blocks("docs/kubernetes-repair.md", heading)[0].replace("\\\n", "")
+        assert "restore-from" in settings_of(render(extra=shlex.split(re.search(r"values.yaml (.*)", command)[1])))
 
-    headings = "From the continuous backup", "From a file on your machine", "From a claim"
-    commands = [options(blocks("docs/kubernetes-repair.md", heading)[0]) for heading in headings]
+
+def test_the_restore_command_of_a_recovery_plan_works_after_each_earlier_restore():
+    """The plan doesn't know the user's values file, so it has to use --reuse-values."""
     plans = (ROOT / "tests/unit/client/recovery/backup.txt").read_text()
-    commands.append(options(re.search(r"helm upgrade .* restore.enabled=true .*", plans)[0]))
+    command = shlex.split(re.search(r"--reuse-values (--set restore.enabled=true .*)", plans)[1])
     backup = {"backup": {"url": "s3://bucket/kvd", "secretName": "backup"}}
     for source in (
         {"upload": True},
@@ -248,13 +276,12 @@ def test_each_restore_command_works_after_each_earlier_restore():
         {"url": "s3://old/kvd", "clusterId": "ff", "time": "2026-05-04T12:30:00Z"},
         {"url": "s3://old/kvd", "revision": 7},
     ):
-        for command in commands:
-            assert render(backup | {"restore": {"source": source}}, extra=command) == render(backup, extra=command)
+        assert render(backup | {"restore": {"source": source}}, extra=command) == render(backup, extra=command)
 
 
 def test_quota_and_log_level_do_not_restart_pods():
     plain = render()
-    changed = render({"logLevel": "debug", "storage": {"quotaBackendBytes": "1Gi"}})
+    changed = render({"config": {"log-level": "debug", "quota-backend-bytes": "1Gi"}})
     assert pod_of(plain) == pod_of(changed)
     assert runtime_settings_of(changed) == {"log-level": "debug", "quota-backend-bytes": 2**30}
 
@@ -472,13 +499,6 @@ def test_kvctl_logs_in_without_tls_only_if_the_members_have_none():
         assert text.count("KVCTL_INSECURE_CREDENTIALS") == wanted
 
 
-def test_the_namespace_can_be_another():
-    for (kind, name), thing in render({"namespaceOverride": "other"}).items():
-        assert thing["metadata"].get("namespace") == "other", (kind, name)
-    settings = settings_of(render({"namespaceOverride": "other"}))
-    assert settings["kubernetes-namespace"] == "other"
-
-
 def test_address_families_reach_every_service():
     objects = render({"service": {"ipFamilies": ["IPv6"], "ipFamilyPolicy": "SingleStack"}})
     for (kind, _), thing in objects.items():
@@ -509,19 +529,41 @@ def test_every_value_is_used():
         assert any(".".join(p) in used for p in parents), ".".join(path)
 
 
-# The removed values, each with its default in 0.3.0, another setting, and a key fact of the advice.
+# The removed values, each with its default in 0.3.0, another setting, and either the flag that must get that
+# setting or a key fact of the advice.
 REMOVED = {
+    "allowEvenReplicas": (False, True, "warning"),
     "bootstrap.maxFounders": (3, 5, "3 members"),
+    "bootstrap.onTotalLoss": ("", "halt", "--bootstrap-on-total-loss"),
+    "bootstrap.token": ("", "it's mine", "--initial-cluster-token"),
+    "bootstrap.tokenSecret.key": ("token", "other", "config.initial-cluster-token"),
+    "bootstrap.tokenSecret.name": ("", "mine", "config.initial-cluster-token"),
+    "busyPoll": (False, True, "--busy-poll"),
     "clientHeadlessService.enabled": (True, False, "always created"),
+    "compaction.mode": ("periodic", "revision", "--auto-compaction-mode"),
+    "compaction.retention": ("1h", 0, "--auto-compaction-retention"),
+    "config.lease-reads": (False, True, "ReadIndex"),
+    "leaderPriorities": ([], [2, 1], "config.leader-priority"),
+    "logLevel": ("info", "debug", "--log-level"),
     "membership.desiredReplicas.pollInterval": ("10s", "2s", "config.membership-timeout"),
+    "membership.desiredReplicas.source": ("apiserver", "file", "API server"),
     "membership.maxCatchingUp": (2, 1, "2 new members"),
-    "membership.replaceAfterInactive": ("10s", "1m", "config.membership-timeout"),
+    "membership.maxVoters": (7, 5, "--max-voters"),
+    "membership.replaceAfterInactive": ("10s", "1m", "--membership-timeout"),
     "membership.stabilityWindow": ("30s", "5s", "config.membership-timeout"),
+    "membership.standbyLearners": (False, True, "--standby-learners"),
     "membership.unreachableBeforeRemove": ("30s", "1h", "config.membership-timeout"),
+    "pdb.unhealthyPodEvictionPolicy": ("IfHealthyBudget", "AlwaysAllow", "voting"),
+    "raft.electionTimeout": (1000, 2500, "--election-timeout"),
+    "raft.heartbeatInterval": (100, 50, "--heartbeat-interval"),
+    "shutdown.delay": ("5s", "0s", "--shutdown-delay"),
+    "shutdown.drainTimeout": ("15s", "1m", "--shutdown-drain-timeout"),
     "shutdown.leaveTimeout": ("45s", "1m", "45s"),
+    "shutdown.quorumGuardMaxWait": ("120s", "600s", "--shutdown-guard-max-wait"),
     "spread.hostKey": ("kubernetes.io/hostname", "rack", "topologySpreadConstraints"),
     "storage.memoryLimitFraction": (0.5, 0.25, "config.memory-bytes"),
-    "config.lease-reads": (False, True, "ReadIndex"),
+    "storage.quotaBackendBytes": ("", 2**32, "--quota-backend-bytes"),
+    "terminationGracePeriodSeconds": (180, 660, "computes"),
 }
 
 
@@ -541,16 +583,29 @@ def test_removed_values_are_accepted_at_their_old_defaults():
     defaults = {path: default for path, (default, _, _) in REMOVED.items()}
     assert "lease-reads" in settings_of(render(nested(defaults)))
     del defaults["config.lease-reads"]
-    assert render(nested(defaults)) == render()
+    for namespace in "", "default":
+        assert render(nested(defaults | {"namespaceOverride": namespace})) == render()
 
 
-@pytest.mark.parametrize("path", REMOVED)
-def test_another_setting_of_a_removed_value_is_rejected_with_advice_that_works(path):
-    _, other, fact = REMOVED[path]
+def follow_the_advice(values):
+    """Returns the error for these values, and what is rendered with the options that it prints."""
     with pytest.raises(Refused) as refused:
-        template(nested({path: other}))
-    assert path in str(refused.value) and fact in str(refused.value)
-    template(nested({path: other}), extra=re.search(r"--set \S+", str(refused.value))[0].split())
+        template(values)
+    return str(refused.value), render(values, extra=shlex.split(re.search(r"--set-json .*", str(refused.value))[0]))
+
+
+def test_other_settings_of_removed_values_are_rejected_at_once_with_advice_that_works():
+    error, objects = follow_the_advice(nested({path: other for path, (_, other, _) in REMOVED.items()}))
+    settings = settings_of(objects) | runtime_settings_of(objects)
+    for path, (_, other, fact) in REMOVED.items():
+        assert fact.removeprefix("--") in re.search(rf"(?m)^  {path}=.*", error)[0]
+        if fact.startswith("--"):
+            assert settings[fact.removeprefix("--")] == other, path
+
+
+def test_the_advice_keeps_a_flag_that_config_already_sets_and_drops_reinitialize():
+    values = {"logLevel": "debug", "config": {"log-level": "warn"}, "bootstrap": {"onTotalLoss": "reinitialize"}}
+    assert follow_the_advice(values)[1] == render({"config": {"log-level": "warn"}})
 
 
 def test_every_setting_is_a_flag_of_kvd():
@@ -562,66 +617,44 @@ def test_every_setting_is_a_flag_of_kvd():
 
 
 def test_every_flag_of_kvd_can_be_set_in_one_place():
+    examples = {fact[2:]: other for _, other, fact in REMOVED.values() if fact.startswith("--")}
+    examples |= {"auto-compaction-mode": "periodic", "leader-priority": "kvd-0=2"}
+    defaults = settings_of(render())
     for flag in sorted(flags_of_kvd()):
-        value = 2048 if flag.endswith("-bytes") else "1s"
+        value = examples.get(flag, 2048 if flag.endswith("-bytes") else "1s")
         try:
-            settings = settings_of(render({"config": {flag: value}}))
-            own = settings_of(render()).get(flag)
-            assert own is None or flag == "cors", flag  # Only cors extends a list of the chart.
-            assert settings[flag] == (f"{own},{value}" if own else value), flag
+            objects = render({"config": {flag: value}})
         except Refused as refused:
-            assert re.search(
-                f"config.{flag}: (set [a-zA-Z. ]+ instead|the chart sets this flag itself)", str(refused)
-            ), flag
+            advice = f"config.{flag}: (set [a-zA-Z. ]+ instead|the chart sets this flag itself)"
+            assert re.search(advice, str(refused)), flag
+            continue
+        assert flag not in defaults or flag in examples or flag == "cors", flag
+        wanted = f"{defaults[flag]},{value}" if flag == "cors" else value
+        assert (settings_of(objects) | runtime_settings_of(objects))[flag] == wanted, flag
 
 
-def test_formats_of_the_compaction_retention():
-    for values, retention in (
-        ({}, "1h"),
-        ({"retention": 2}, "2"),
-        ({"retention": "90m"}, "90m"),
-        ({"mode": "revision", "retention": 10_000_000}, "10000000"),
-    ):
-        settings = settings_of(render({"compaction": values}))
-        assert settings["auto-compaction-retention"] == retention
+def test_large_numbers_in_config_stay_integers():
+    config = {"auto-compaction-mode": "revision", "auto-compaction-retention": 10_000_000, "quota-backend-bytes": 2**32}
+    text = template({"config": config})
+    assert "auto-compaction-retention: 10000000\n" in text and "quota-backend-bytes: 4294967296\n" in text
 
 
-def test_by_default_the_volume_is_the_limit_and_not_a_quota():
-    for values, bytes_ in (
-        ({}, 0),
-        ({"storage": {"quotaBackendBytes": "4Gi"}}, 4 * 2**30),
-        ({"storage": {"quotaBackendBytes": 0}}, 0),
-        ({"storage": {"quotaBackendBytes": 2**32}}, 2**32),
-    ):
-        assert runtime_settings_of(render(values))["quota-backend-bytes"] == bytes_, values
-
-
-def test_polling_is_off_unless_a_value_turns_it_on():
-    assert settings_of(render({}))["busy-poll"] is False
-    assert settings_of(render({"busyPoll": True}))["busy-poll"] is True
+def test_the_defaults_of_the_chart_are_those_that_its_values_describe():
+    (described,) = re.findall(r"own defaults are (.*?)\nconfig:", (CHART / "values.yaml").read_text(), re.S)
+    defaults = yaml.safe_load("\n".join(re.findall("`(.*?)`", described)))
+    assert len(defaults) == 5 and defaults.items() <= settings_of(render()).items()
+    assert runtime_settings_of(render()) == {"log-level": "info", "quota-backend-bytes": 0}
 
 
 def test_the_default_after_total_loss_depends_on_persistence():
     loss = "bootstrap-on-total-loss"
     assert settings_of(render())[loss] == "halt"
-    for leftover in "", "reinitialize":  # --reuse-values can bring the removed value along.
-        assert loss not in settings_of(
-            render({"persistence": {"enabled": False}, "bootstrap": {"onTotalLoss": leftover}})
-        )
+    assert loss not in settings_of(render({"persistence": {"enabled": False}}))
     assert settings_of(render({"persistence": {"enabled": False}, "backup": {"url": "s3://b/p"}}))[loss] == "restore"
 
 
-def test_the_token_comes_from_a_secret_or_from_the_name():
-    assert settings_of(render())["initial-cluster-token"] == "default/kvd"
-    for values, secret, key in (
-        ({"bootstrap": {"token": "x"}}, "kvd-bootstrap", "token"),
-        ({"bootstrap": {"tokenSecret": {"name": "mine", "key": "k"}}}, "mine", "k"),
-    ):
-        objects = render(values)
-        assert "initial-cluster-token" not in settings_of(objects)
-        env = {e["name"]: e for e in pod_of(objects)["spec"]["containers"][0]["env"]}
-        assert env["KVD_INITIAL_CLUSTER_TOKEN"]["valueFrom"]["secretKeyRef"] == {"name": secret, "key": key}
-        assert (("Secret", secret) in objects) == (secret == "kvd-bootstrap")
+def test_the_cluster_token_is_the_same_as_in_earlier_charts():
+    assert settings_of(render(name="a", namespace="b"), "a-kvd")["initial-cluster-token"] == "b/a-kvd"
 
 
 def test_pods_meet_the_restricted_security_standard():

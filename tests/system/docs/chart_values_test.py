@@ -17,9 +17,9 @@ INTRODUCTION = """\
 
 <!-- Generated. Change helm/kvd/values.yaml, and run: KVD_REWRITE=1 pytest tests/system/docs/chart_values_test.py -->
 
-The settings of the [Helm chart](../helm/kvd/README.md). Change one with `--set NAME=VALUE`, or in a copy of
-[values.yaml](../helm/kvd/values.yaml). [Flags of kvd](flags.md) that have no setting here go into `config`.
-`<name>` stands for the name of the objects, which is `kvd` for a release named `kvd`.
+These are the settings of the [Helm chart](../helm/kvd/README.md). Put the ones that you change into
+[a values file](kubernetes.md#change-a-value); any other [kvd flag](flags.md) goes under `config`.
+`<name>` stands for the name of the chart's objects, which is `kvd` for a release named `kvd`.
 """
 TABLE = "\n{}\n\n| value | default | meaning |\n|---|---|---|\n"
 
@@ -32,12 +32,17 @@ def meaning_of(key):
 
 
 def rows_of(mapping, prefix=""):
-    """A row for each value, and for each group that has a comment. A mapping on one line counts as one value."""
+    """A row for each value, and for each group that has a comment. A mapping on one line, or without comments
+    on its fields, counts as one value."""
     for key, value in mapping.value:
         name, meaning = prefix + key.value, meaning_of(key)
         if heading := re.search(r"(## .*)\n\n(?:# .*\n)*\Z", VALUES[: key.start_mark.index]):
             yield TABLE.format(heading[1])
-        if isinstance(value, yaml.MappingNode) and not value.flow_style:
+        is_block = isinstance(value, yaml.MappingNode) and not value.flow_style
+        if is_block and meaning and not any(meaning_of(field) for field, _ in value.value):
+            fields = yaml.safe_load(VALUES)[name]
+            yield f"| `{name}` | `{yaml.dump(fields, default_flow_style=True, width=1000).strip()}` | {meaning} |\n"
+        elif is_block:
             if meaning:
                 yield f"| `{name}` | | {meaning} |\n"
             yield from rows_of(value, name + ".")

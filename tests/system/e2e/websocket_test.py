@@ -95,7 +95,11 @@ def test_with_tls_a_login_and_methods_that_take_one_request(new_cluster, open_so
     member.start(f"--cert-file={pair.cert}", f"--key-file={pair.key}")
     member.await_log("ready to serve")
     root = Client(member, tls=ca.context()).enable()
-    options = {"scheme": "wss", "sslopt": {"ca_certs": ca.cert, "cert_reqs": ssl.CERT_REQUIRED}, "suppress_origin": True}
+    options = {
+        "scheme": "wss",
+        "sslopt": {"ca_certs": ca.cert, "cert_reqs": ssl.CERT_REQUIRED},
+        "suppress_origin": True,
+    }
     for login, text, code in (root.token, "revision", 1000), ("wrong", "invalid auth token", 1008):
         put = open_socket(member, "kv/put", header=[f"Authorization: {login}"], **options)
         put.send(json.dumps({"key": b64("k")}))
@@ -152,7 +156,9 @@ def test_bad_frames_close_only_their_connection(new_cluster):
         ):
             with raw(member, upgrade() + data) as (_, _, stream):
                 kind, payload = read_frame(stream)
-                assert (kind, int.from_bytes(payload[:2], "big"), stream.read()) == (FINAL | CLOSE, code, b""), data[:20]
+                assert (kind, int.from_bytes(payload[:2], "big"), stream.read()) == (FINAL | CLOSE, code, b""), data[
+                    :20
+                ]
         with raw(member, upgrade() + frame(FINAL | TEXT, CREATE[:-1])) as (_, _, stream):
             assert b"not a valid JSON" in read_frame(stream)[1]
         Client(member).do("KV/Put", key="k")

@@ -91,7 +91,7 @@ def test_a_client_leaves_a_pod_that_is_cut_off(registry, chaos_driver, options, 
 
 
 def test_securing_a_running_application(release, report):
-    first, last = blocks(CONNECTING, "Secure a running application")
+    first, check, last = blocks(CONNECTING, "Secure a running application")
     release.install()
     release.shell(blocks(CONNECTING, "A password")[0])
     flags, errors = [f"--endpoints={release.endpoint()}"], []
@@ -101,13 +101,14 @@ def test_securing_a_running_application(release, report):
         return done.returncode == 0 or errors.append(done.stderr)
 
     with Load(put, pause=0.2) as load:
-        release.shell(first)
+        release.change(first)
+        release.shell(check)
         load.await_more(10)
         password = read_secret(release, "kvd-users")["shop"]
         # This machine cannot resolve the names in the certificate.
         flags = [f"--endpoints=https://{release.endpoint()}", "--insecure-skip-tls-verify", f"--user=shop:{password}"]
         load.await_more(10)
-        release.shell(last)
+        release.change(last)
         load.await_more(10)
     assert errors == []
     check_secured(release)

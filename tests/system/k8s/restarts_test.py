@@ -34,7 +34,7 @@ def test_rolling_restart_has_short_gaps(release, options, report):
 
 
 def test_rolling_restart_with_a_pod_down(release, report):
-    release.install(shutdown={"quorumGuardMaxWait": "60s"})
+    release.install(config={"shutdown-guard-max-wait": "60s"})
     cluster = release.cluster_id()
     with release.load() as load:
         settle(load)
@@ -167,11 +167,7 @@ def test_a_replaced_machine_returns(release, options, report):
 
 def test_memory_limit(options, report):
     limit = 256 << 20
-    resources = {
-        "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": f"{limit >> 20}Mi"}},
-        # What is put here is not to meet the quota, which follows from the volume's size.
-        "storage": {"quotaBackendBytes": "0"},
-    }
+    resources = {"resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": f"{limit >> 20}Mi"}}}
     with Release(options, "kvd-s16-oom") as release:
         release.install(**resources)
         cluster, ids = release.cluster_id(), release.ids()

@@ -1,7 +1,5 @@
 """Changes the number of members under load. README.md explains how to run these tests."""
 
-import re
-
 import pytest
 
 from kvdtest.k8s.commands import await_condition, sh
@@ -46,11 +44,11 @@ def test_standbys_come_and_go(release, report):
     def voters():
         return sorted(member["name"] for member in release.members() if not member.get("isLearner"))
 
-    values = {"membership": {"maxVoters": 3, "standbyLearners": True}}
+    values = {"config": {"max-voters": 3, "standby-learners": True}}
     release.install()
     cluster = release.cluster_id()
     with release.load() as load:
-        release.shell(blocks("docs/kubernetes.md", "Standbys")[0])
+        release.change(blocks("docs/kubernetes.md", "Standbys")[0])
         release.ready(7)
         assert voters() == ["kvd-0", "kvd-1", "kvd-2"]
         release.install(replicaCount=7, podAnnotations={"changed": "yes"}, **values)
@@ -153,27 +151,4 @@ def test_scale_down_without_permission(release, report):
         release.ready(3)
     judge(release, load, cluster, 3)
     assert release.ids() == ids, "somebody was removed, or came anew"
-    report(load.report())
-
-
-def test_scale_by_a_file(release, report):
-    file = {"membership": {"desiredReplicas": {"source": "file"}}, "config": {"membership-timeout": "2s"}}
-    release.install(**file)
-    cluster = release.cluster_id()
-    with release.load() as load:
-        settle(load)
-        release.scale(5)
-        await_condition(
-            "pods that are not wanted",
-            lambda: (
-                all(re.search("not wanted|which excludes", release.log(pod)) for pod in ("kvd-3", "kvd-4")) or "silent"
-            ),
-        )
-        release.await_members(3)
-        settle(load)
-        release.install(replicaCount=5, wait=False, **file)
-        release.await_members(5)
-        release.ready(5)
-        settle(load)
-    judge(release, load, cluster, 5)
     report(load.report())

@@ -9,6 +9,7 @@ import tempfile
 import pytest
 
 from kvdtest.certificates import Authority, call_with_key, key_id
+from kvdtest.chart.helm import template
 from kvdtest.environment import BIN
 from kvdtest.k8s.clients import kvctl
 from kvdtest.k8s.commands import await_condition, sh
@@ -140,7 +141,11 @@ def test_tls_and_users(release, report):
     report()
 
 
-def test_own_secrets_without_api_access(release, report):
+def test_own_secrets_and_role(release, report):
+    role = template(
+        namespace=release.namespace, extra=["-s", "templates/role.yaml", "-s", "templates/rolebinding.yaml"]
+    )
+    sh("kubectl", "apply", "-f", "-", stdin=role)
     create_tls_secret(release)
     release.k(
         "create",
@@ -152,7 +157,6 @@ def test_own_secrets_without_api_access(release, report):
     )
     release.install(
         rbac={"create": False},
-        membership={"desiredReplicas": {"source": "file"}},
         peer={"secretName": "mine"},
         auth={"enabled": True, "secretName": "mine"},
         tls={"client": {"secretName": "kvd-tls", "requireCertificates": True}},

@@ -33,25 +33,43 @@ CHANGES = {
     ),
     "limits": ("config.max-txn-ops=256,quotas./a/.keys=5", "config.max-txn-ops=many"),
     "restore": (
-        "restore.enabled=true,restore.source.upload=true,bootstrap.token=other",
+        "restore.enabled=true,restore.source.upload=true,config.initial-cluster-token=other",
         "restore.enabled=true,restore.source.pvc.claim=missing,restore.source.pvc.file=f",
     ),
     "peer": ("peer.secretName=mine", "peer.secretName=other-key"),
-    "account": ("serviceAccount.name=other", "serviceAccount.create=false,serviceAccount.name=missing"),
     "placement": ("tolerations[0].operator=Exists", "nodeSelector.missing=label"),
-    "shutdown": ("shutdown.delay=3s", "probes.readiness.initialDelaySeconds=3000"),
-    "membership": ("membership.desiredReplicas.source=file,raft.electionTimeout=2000", "raft.electionTimeout=1"),
+    "shutdown": ("config.shutdown-delay=3s", "probes.readiness.initialDelaySeconds=3000"),
+    "raft": ("config.election-timeout=2000", "config.election-timeout=400"),
     "names": ("commonLabels.team=a", "nameOverride=other"),
     "additions": (
         "extraEnv[0].name=A,extraEnv[0].value=b",
         "initContainers[0].name=a,initContainers[0].image=localhost/no:1",
     ),
 }
-REFUSED = {"membership": "electionTimeout", "names": "would replace the cluster"}
+REFUSED = {"raft": "election-timeout", "names": "would replace the cluster"}
 
 
 def upgrade(release, *flags, check=True):
     return sh(release.helm, "upgrade", "kvd", CHART, "-n", release.namespace, "--reuse-values", *flags, check=check)
+
+
+def objects_to_keep(release, *flags):
+    """The option that follows the advice of an upgrade which old pods wouldn't survive."""
+    error = upgrade(release, *flags, check=False).stderr
+    advice = yaml.safe_load(re.search(r"extraObjects:(\n  - .*)+", error)[0])
+    return f"--set-json=extraObjects={json.dumps(advice['extraObjects'])}"
+
+
+def assert_installed_as_rendered(release):
+    """Argo CD must get the same objects from `helm template` as Helm has applied."""
+
+    def objects(text):
+        return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
+
+    get = (release.helm, "get", "-n", release.namespace)
+    values = json.loads(sh(*get, "values", "kvd", "--all", "--output=json").stdout)
+    rendered = template(values, namespace=release.namespace, extra=["--skip-tests"])
+    assert objects(sh(*get, "manifest", "kvd").stdout) == objects(rendered)
 
 
 def roll_back(release):
@@ -109,54 +127,74 @@ def test_a_change_of(group, release, monkeypatch, report):
     report(load.report())
 
 
-def test_old_pods_survive_a_wrong_value(baseline, release, monkeypatch, report):
+def test_old_pods_survive_the_removal_of_their_values(baseline, release, monkeypatch, report):
     release.install(**baseline, bootstrap={"token": "mine"}, membership={"desiredReplicas": {"source": "file"}})
     log_the_load_in(release, monkeypatch)
     cluster = release.cluster_id()
-    image = f"--set-json=image={json.dumps(json.loads(release.values({}))['image'])}"
-    others = "--set=bootstrap.token=,membership.desiredReplicas.source=apiserver,auth.users.a.passwordKey=a"
+    flags = [f"--set-json=image={json.dumps(json.loads(release.values({}))['image'])}"]
+    flags += shlex.split(re.search("--set-json .*", upgrade(release, *flags, check=False).stderr)[0])
+    flags.append(objects_to_keep(release, *flags))
     with release.load(PAUSE) as load:
-        restart_old_pods_midway(release, load, image, others, f"--set={CHANGES['backup'][1]}")
+        restart_old_pods_midway(release, load, *flags, f"--set={CHANGES['backup'][1]}")
+        assert_installed_as_rendered(release)
+        assert "could not restart" in upgrade(release, "--set-json=extraObjects=[]", check=False).stderr
         roll_back(release)
-        upgrade(release, image, others)
+        upgrade(release, *flags)
         release.await_updated()
+        upgrade(release, "--set-json=extraObjects=[]")
+        assert_installed_as_rendered(release)
         settle(load, 3)
     judge(release, load, cluster, 3)
     report(load.report())
 
 
-def test_objects_of_old_pods_stay(options, release, report):
+def test_old_pods_survive_a_new_service_account(options, release, monkeypatch, report):
     release.helm = options.other_helm or release.helm
-    release.install(replicaCount=0, serviceAccount={"name": "a"}, tls={"client": {"generate": True}})
-    before = release.get("serviceaccount", "a")["metadata"]["uid"]
-    for account in {"create": False, "name": "a"}, {"name": "b"}, {}:
-        release.install(replicaCount=0, serviceAccount=account)
-        assert "a" in [subject["name"] for subject in release.get("rolebinding", "kvd")["subjects"]]
-    for value in "nameOverride", "fullnameOverride", "namespaceOverride":
-        assert "would replace the cluster" in upgrade(release, f"--set={value}=other", check=False).stderr
-    sh(release.helm, "rollback", "kvd", "1", "-n", release.namespace)
-    assert release.get("serviceaccount", "a")["metadata"]["uid"] == before
-    report()
+    release.install(auth={"enabled": True})  # A new pod needs the API server to get the root password.
+    assert_installed_as_rendered(release)
+    log_the_load_in(release, monkeypatch)
+    cluster = release.cluster_id()
+    assert "ServiceAccount" in objects_to_keep(release, "--set=serviceAccount.create=false,serviceAccount.name=kvd")
+    flags = ["--set=serviceAccount.name=other"]
+    flags.append(objects_to_keep(release, *flags))
+    with release.load(PAUSE) as load:
+        restart_old_pods_midway(release, load, *flags)
+        assert_installed_as_rendered(release)
+        upgrade(release, "--set=updateStrategy.partition=0")
+        release.await_updated()
+        upgrade(release, "--set-json=extraObjects=[]")
+        settle(load, 3)
+    assert release.k("get", "serviceaccount", "kvd", check=False).returncode != 0
+    judge(release, load, cluster, 3)
+    report(load.report())
 
 
 def test_the_labels_of_the_pods_stay(release, report):
     release.install(replicaCount=0, fullnameOverride="kvd")
+    assert "would replace the cluster" in upgrade(release, "--set=fullnameOverride=other", check=False).stderr
     refusal = upgrade(release, "--set=nameOverride=other", check=False).stderr
     assert release.get("service", "kvd")["spec"]["selector"]["app.kubernetes.io/name"] == "kvd"
     upgrade(release, "--set=nameOverride=other", *re.search("Add (--set \\S+)", refusal)[1].split())
     report()
 
 
-def test_a_cluster_in_another_namespace_stays(options, release, report):
-    with Release(options, "kvd-elsewhere") as elsewhere:
-        release.install(replicaCount=0, namespaceOverride=elsewhere.namespace)
-        upgrade(release)
-        for namespace in "", "default":
-            refusal = upgrade(release, f"--set=namespaceOverride={namespace}", check=False).stderr
-            assert "would replace the cluster kvd-elsewhere/kvd" in refusal
-        elsewhere.k("delete", "statefulset", "kvd")  # Now there is no cluster to replace.
-        upgrade(release, "--set=namespaceOverride=")
-    report()
+def test_a_release_moves_to_the_namespace_of_its_pods(baseline, options, release, report):
+    with Release(options, "kvd-ops") as ops:
+        ops.install(**baseline, namespaceOverride=release.namespace)
+        cluster = release.cluster_id()
+        for flags in (), ("--set=namespaceOverride=",):
+            assert "upgrade.md#a-release-with-namespaceoverride" in upgrade(ops, *flags, check=False).stderr
+        (commands,) = blocks("docs/upgrade.md", "A release with namespaceOverride")
+        release.values_file = json.loads(release.values({}))
+        with release.load(PAUSE) as load:
+            release.shell(commands.replace("-n ops", f"-n {ops.namespace}"))
+            release.await_updated()
+            settle(load, 3)
+        assert ops.get("secrets")["items"] == []
+    upgrade(release)
+    assert_installed_as_rendered(release)
+    judge(release, load, cluster, 3)
+    report(load.report())
 
 
 def test_larger_volumes(release, report):
@@ -169,6 +207,7 @@ def test_larger_volumes(release, report):
     assert versions() == before
     patch, orphan, repeat = blocks("docs/kubernetes.md", "Grow the volumes")[0].splitlines()
     assert f"{patch} &&\n  {orphan}" in refusal.replace(release.namespace, "kvd")
+    release.values_file["persistence"] = {"size": "50Gi"}
     with release.load(PAUSE) as load:
         patched = release.shell(patch, check=False)
         assert patched.returncode == 0 or "must support resize" in patched.stderr
@@ -311,8 +350,8 @@ def test_the_password_outlives_the_release(release, report):
     upgrade(release, "--set=service.type=NodePort")
     made = [read_secret(release, name) for name in ("kvd-root", "kvd-auto-ca")]
     roll_back(release)
-    notes = sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
-    assert "Status: true" in release.shell(re.search("kubectl .* auth status", notes)[0]).stdout
+    assert "stays on once enabled" in sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
+    assert in_pod(release, "kvd-0", "put", "k", "v", check=False).returncode != 0
     release.shell(blocks("docs/connecting.md", "Turn the login off")[0])
     in_pod(release, "kvd-0", "put", "k", "v")
     release.uninstall()

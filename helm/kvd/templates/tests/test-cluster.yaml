@@ -23,7 +23,7 @@ spec:
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       command: ["/usr/bin/kvctl"]
       args:
-        - --endpoints={{ include "kvd.fullname" . }}.{{ include "kvd.namespace" . }}.svc:{{ .Values.service.port }}
+        - --endpoints={{ include "kvd.fullname" . }}.{{ .Release.Namespace }}.svc:{{ .Values.service.port }}
         - check
         - cluster
       # A ResourceQuota rejects a pod that omits any of these.
@@ -52,7 +52,7 @@ kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
   name: {{ include "kvd.fullname" . }}-test-{{ include "kvd.testSpec" . | sha256sum | trunc 6 }}
-  namespace: {{ include "kvd.namespace" . | toYaml }}
+  namespace: {{ toYaml .Release.Namespace }}
   labels:
     {{- include "kvd.testLabels" . | nindent 4 }}
   annotations:

@@ -93,27 +93,6 @@ metadata:
 automountServiceAccountToken: false
 
 ---
-# Source: kvd/templates/secret-bootstrap-token.yaml
-apiVersion: v1
-kind: Secret
-metadata:
-  name: kvd-bootstrap
-  namespace: default
-  labels:
-    app.kubernetes.io/name: kvd
-    app.kubernetes.io/instance: kvd
-    app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
-    team: storage
-  annotations:
-    note: x
-type: Opaque
-stringData:
-  token: "secret"
-
----
 # Source: kvd/templates/secrets-generated.yaml
 # The members fill this object if they need it. It has no data here, so that helm and kubectl apply
 # never overwrite what the members wrote.
@@ -218,8 +197,8 @@ metadata:
     note: x
 data:
   kvd.yaml: |
+    log-level: debug
     quota-backend-bytes: 0
-    log-level: info
 ---
 # Source: kvd/templates/configmap.yaml
 # The declared users. Changes reach the members within two minutes, without a restart.
@@ -488,22 +467,17 @@ spec:
           auth-kubernetes: kvd
           auth-root-password-file: /run/kvd/root/password
           auth-users-file: /etc/kvd/users.yaml
-          auto-compaction-mode: periodic
           auto-compaction-retention: 1h
           backup-interval: 5s
           backup-key-file: /run/kvd/backup/keys
           backup-retention: 30d
           backup-url: s3://bucket/kvd?endpoint=https://s3.example&region=r
-          bootstrap-marker: configmap
           bootstrap-on-total-loss: halt
           busy-poll: true
           cert-file: /run/kvd/tls/tls.crt
           client-cert-auth: true
           data-dir: /var/lib/kvd/data
-          desired-replicas-file: /etc/kvd/topology/replicas
-          desired-replicas-source: apiserver
-          election-timeout: 1000
-          heartbeat-interval: 100
+          initial-cluster-token: default/kvd
           key-file: /run/kvd/tls/tls.key
           kubernetes-namespace: default
           kubernetes-peer-service: kvd-peer
@@ -512,7 +486,6 @@ spec:
           listen-metrics-urls: http://0.0.0.0:2381
           listen-peer-urls: http://0.0.0.0:2380
           max-txn-ops: 256
-          max-voters: 7
           peer-secret-name: kvd-peer
           restore-bump-revision: 1000000000
           restore-cluster-id: "1e5"
@@ -521,7 +494,6 @@ spec:
           shutdown-delay: 5s
           shutdown-drain-timeout: 15s
           shutdown-guard-max-wait: 120s
-          standby-learners: false
           termination-grace-period: 180s
           trusted-ca-file: /run/kvd/tls/ca.crt
         pod: annotation
@@ -560,11 +532,6 @@ spec:
               fieldPath: spec.nodeName
         - name: KVD_HELM_CHART
           value: kvd-0.3.0.tgz
-        - name: KVD_INITIAL_CLUSTER_TOKEN
-          valueFrom:
-            secretKeyRef:
-              key: token
-              name: kvd-bootstrap
         - name: KVCTL_ENDPOINTS
           value: https://localhost:2379
         - name: KVCTL_CACERT

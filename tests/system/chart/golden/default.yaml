@@ -107,13 +107,13 @@ metadata:
 automountServiceAccountToken: false
 
 ---
-# Source: kvd/templates/configmap-topology.yaml
-# The wanted number of members, for pods that cannot use the API server. Changes reach the pods
-# within two minutes, without a restart.
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
 apiVersion: v1
-kind: ConfigMap
+kind: Secret
 metadata:
-  name: kvd-topology
+  name: kvd-peer
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -122,8 +122,63 @@ metadata:
     app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: kvd-0.3.0
-data:
-  replicas: "3"
+type: Opaque
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-root
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.3.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+type: Opaque
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-auto-ca
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.3.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+type: Opaque
+---
+# Source: kvd/templates/configmap-cluster.yaml
+# Records which cluster the volumes belong to. The members write it. It has no data here, so that
+# helm and kubectl apply never overwrite what the members wrote.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-cluster
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.3.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -143,8 +198,81 @@ metadata:
     helm.sh/chart: kvd-0.3.0
 data:
   kvd.yaml: |
-    quota-backend-bytes: 0
     log-level: info
+    quota-backend-bytes: 0
+
+---
+# Source: kvd/templates/secrets-generated.yaml
+# The members fill this object if they need it. It has no data here, so that helm and kubectl apply
+# never overwrite what the members wrote.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-auto-ca
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.3.0
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+
+---
+# Source: kvd/templates/role.yaml
+# Access to named objects only. No permission to create or list objects. The rules do not depend on
+# the values, because pods of an earlier revision need them too.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: kvd
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.3.0
+rules:
+  - apiGroups: ["apps"]
+    resources: ["statefulsets"]
+    resourceNames: ["kvd"]
+    verbs: ["get"]
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: [kvd-cluster, kvd-auto-ca]
+    verbs: ["get", "patch"]
+  - apiGroups: [""]
+    resources: ["secrets"]
+    resourceNames: [kvd-peer, kvd-root, kvd-auto-ca]
+    verbs: ["get", "patch"]
+
+---
+# Source: kvd/templates/rolebinding.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: kvd
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: kvd
+subjects:
+  - kind: ServiceAccount
+    name: kvd
+    namespace: default
 
 ---
 # Source: kvd/templates/service-client-headless.yaml
@@ -274,17 +402,11 @@ spec:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
         kvd/settings: |
           auth-users-file: /etc/kvd/users.yaml
-          auto-compaction-mode: periodic
           auto-compaction-retention: 1h
-          bootstrap-marker: none
           bootstrap-on-total-loss: halt
           busy-poll: false
           cors: http://kvd:2379,http://kvd.default.svc:2379,http://kvd.default.svc.cluster.local:2379
           data-dir: /var/lib/kvd/data
-          desired-replicas-file: /etc/kvd/topology/replicas
-          desired-replicas-source: file
-          election-timeout: 1000
-          heartbeat-interval: 100
           initial-cluster-token: default/kvd
           kubernetes-namespace: default
           kubernetes-peer-service: kvd-peer
@@ -292,12 +414,10 @@ spec:
           listen-client-urls: http://0.0.0.0:2379
           listen-metrics-urls: http://0.0.0.0:2381
           listen-peer-urls: http://0.0.0.0:2380
-          max-voters: 7
-          peer-secret-file: /run/kvd/peer/keys
+          peer-secret-name: kvd-peer
           shutdown-delay: 5s
           shutdown-drain-timeout: 15s
           shutdown-guard-max-wait: 120s
-          standby-learners: false
           termination-grace-period: 180s
       labels:
         app.kubernetes.io/component: server
@@ -383,10 +503,11 @@ spec:
           readOnly: true
         - mountPath: /tmp
           name: tmp
+        - mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+          name: apiserver
+          readOnly: true
         - mountPath: /run/kvd/users
           name: users
-        - mountPath: /run/kvd/peer
-          name: peer
       enableServiceLinks: false
       securityContext:
         fsGroup: 65532
@@ -436,25 +557,29 @@ spec:
               - key: kvd.yaml
                 path: runtime/kvd.yaml
               name: kvd-runtime
-          - configMap:
-              items:
-              - key: replicas
-                path: topology/replicas
-              name: kvd-topology
       - emptyDir: {}
         name: tmp
+      - name: apiserver
+        projected:
+          sources:
+          - serviceAccountToken:
+              expirationSeconds: 3600
+              path: token
+          - configMap:
+              items:
+              - key: ca.crt
+                path: ca.crt
+              name: kube-root-ca.crt
+          - downwardAPI:
+              items:
+              - fieldRef:
+                  fieldPath: metadata.namespace
+                path: namespace
       - name: users
         secret:
           defaultMode: 288
           optional: true
           secretName: kvd-users
-      - name: peer
-        secret:
-          defaultMode: 288
-          items:
-          - key: keys
-            path: keys
-          secretName: my-keys
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -1,0 +1,150 @@
+{{/*
+Checks that reject a harmful upgrade before Helm changes any object. These are the chart's only calls of lookup, and
+their output is discarded, so `helm template` and Argo CD render exactly what `helm install` does.
+*/}}
+{{- define "kvd.validateUpgrade" -}}
+{{- $selector := include "kvd.selector" . | fromYaml -}}
+{{- $podSpecs := list -}}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
+  {{- if deepEqual $selector (pick (.metadata.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component") -}}
+    {{- $podSpecs = append $podSpecs .spec -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $installed := dict -}}
+{{- $others := list -}}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
+  {{- $ofRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
+  {{- if and $ofRelease (eq .metadata.name (include "kvd.fullname" $)) -}}
+    {{- $installed = . -}}
+  {{- else if and $ofRelease (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .)) -}}
+    {{- $others = append $others .metadata.name -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if $installed -}}
+  {{- include "kvd.validateImmutableFields" (list . $installed) -}}
+  {{- include "kvd.validateExposure" (list . (append $podSpecs $installed.spec.template.spec)) -}}
+{{- else if and .Release.IsUpgrade $others -}}
+  {{- fail (printf "the new name %s would replace the cluster %s with an empty one. Nothing was changed. Keep nameOverride and fullnameOverride as they were. To add a second cluster to a parent chart, give its dependency an alias" (include "kvd.fullname" .) (first $others)) -}}
+{{- else -}}
+  {{- include "kvd.validateExposure" (list . $podSpecs) -}}
+  {{- /* Chart 0.3.0 recorded namespaceOverride in this Secret. Without the value, Helm would delete that cluster. */ -}}
+  {{- $record := printf "%s-%s-namespace" .Release.Name .Chart.Name | lower | replace "_" "-" -}}
+  {{- with dig "data" "namespace" "" (lookup "v1" "Secret" .Release.Namespace $record) | b64dec -}}
+    {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in docs/upgrade.md#a-release-with-namespaceoverride" .) -}}
+  {{- end -}}
+{{- end -}}
+{{- include "kvd.validateOldPodsCanRestart" (list . $podSpecs) -}}
+{{- end -}}
+
+{{/* Kubernetes rejects these changes too, but only after Helm has updated other objects. Arguments: root, StatefulSet. */}}
+{{- define "kvd.validateImmutableFields" -}}
+{{- $root := first . -}}
+{{- $set := last . -}}
+{{- $name := $set.metadata.name -}}
+{{- $kubectl := printf "kubectl -n %s" $root.Release.Namespace -}}
+{{- $label := get $set.spec.selector.matchLabels "app.kubernetes.io/name" -}}
+{{- if ne $label (include "kvd.name" $root) -}}
+  {{- fail (printf "nameOverride: the pods have the label app.kubernetes.io/name=%s, and Kubernetes cannot change that. Nothing was changed. Add --set nameOverride=%s" $label $label) -}}
+{{- end -}}
+
+{{- $old := include "kvd.persistenceOf" $set.spec.volumeClaimTemplates -}}
+{{- $new := include "kvd.persistenceOf" (include "kvd.claimTemplates" $root | fromYamlArray) -}}
+{{- if ne (empty $old) (empty $new) -}}
+  {{- fail "persistence.enabled cannot change in a running release. Nothing was changed. Save a snapshot, and restore it into a new release" -}}
+{{- end -}}
+{{- $orphan := printf "  %s delete statefulset %s --cascade=orphan" $kubectl $name -}}
+{{- range $key, $was := fromJson ($old | default "{}") -}}
+  {{- $wanted := get (fromJson $new) $key -}}
+  {{- if ne $key "size" -}}
+    {{- if not (deepEqual $was $wanted) -}}
+      {{- $own := printf "-l app.kubernetes.io/instance=%s,app.kubernetes.io/name=%s" $root.Release.Name $label -}}
+      {{- $pods := printf "  %s delete pod %s --field-selector=status.phase=Pending" $kubectl $own -}}
+      {{- $claims := printf `  %s get pvc %s -o 'jsonpath={.items[?(@.status.phase=="Pending")].metadata.name}' |%s    xargs -r %s delete pvc` $kubectl $own "\n" $kubectl -}}
+      {{- fail (printf "persistence.%s: the StatefulSet has %s, and Kubernetes cannot change that. Nothing was changed. Keep that value, or run these commands and repeat the upgrade to change it for new volumes. They keep running pods and all data, and delete only the claims that never got a volume:\n%s --ignore-not-found &&\n%s &&\n%s" $key (toJson $was) $orphan $pods $claims) -}}
+    {{- end -}}
+  {{- else if lt (include "kvd.bytes" $wanted | int64) (include "kvd.bytes" $was | int64) -}}
+    {{- fail (printf "persistence.size=%s: the volumes have %s, and cannot shrink. Nothing was changed. Set persistence.size=%s" $wanted $was $was) -}}
+  {{- else if ne (include "kvd.bytes" $wanted) (include "kvd.bytes" $was) -}}
+    {{- $claims := "" -}}
+    {{- range until (max 1 $set.spec.replicas | int) }}{{ $claims = printf "%s data-%s-%d" $claims $name . }}{{ end -}}
+    {{- $patch := printf `  %s patch pvc%s -p '{"spec":{"resources":{"requests":{"storage":"%s"}}}}' &&` $kubectl $claims $wanted -}}
+    {{- fail (printf "persistence.size=%s: the volumes have %s, and Helm cannot resize them. Nothing was changed. To keep the size, set persistence.size=%s. To grow the volumes, run these commands and repeat the upgrade; the pods keep running:\n%s\n%s" $wanted $was $was $patch $orphan) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The `persistence` values that a list of claim templates stands for, as JSON. */}}
+{{- define "kvd.persistenceOf" -}}
+{{- range . -}}
+{{- $class := ternary (.spec.storageClassName | default "-") "" (hasKey .spec "storageClassName") -}}
+{{- toJson (dict "size" .spec.resources.requests.storage "storageClass" $class
+  "accessModes" .spec.accessModes "labels" (.metadata.labels | default dict) "annotations" (.metadata.annotations | default dict)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The Service changes at once, but the pods change one by one, or never. Arguments: root, pod specs. */}}
+{{- define "kvd.validateExposure" -}}
+{{- $service := (first .).Values.service -}}
+{{- if and (ne $service.type "ClusterIP") (not $service.allowUnauthenticated) -}}
+  {{- range last . -}}
+    {{- if not (regexMatch `"KVCTL_(USER|CERT)"` (toJson .)) -}}
+      {{- fail (printf "service.type=%s could expose running pods that don't require authentication. Nothing was changed. Enable authentication first, keeping the service values as they were, and wait until all pods are updated" $service.type) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Helm deletes the objects that the new values no longer ask for, while pods of the old revision may still need them to
+restart. Such an upgrade has to keep them in extraObjects. Arguments: root, pod specs.
+*/}}
+{{- define "kvd.validateOldPodsCanRestart" -}}
+{{- $root := first . -}}
+{{- $name := include "kvd.fullname" $root -}}
+{{- $account := include "kvd.serviceAccount" $root -}}
+{{- $needed := list -}}
+{{- range last . -}}
+  {{- if contains (printf `"name":"%s-topology"` $name) (toJson .volumes) -}}
+    {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "ConfigMap" "metadata" (dict "name" (print $name "-topology")) "data" (dict "replicas" (toString $root.Values.replicaCount))) -}}
+  {{- end -}}
+  {{- if contains (printf `"secretKeyRef":{"key":"token","name":"%s-bootstrap"}` $name) (toJson .containers) -}}
+    {{- $token := get (include "kvd.flags" $root | fromYaml) "initial-cluster-token" | toString -}}
+    {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "Secret" "metadata" (dict "name" (print $name "-bootstrap")) "stringData" (dict "token" $token)) -}}
+  {{- end -}}
+  {{- if not (and (eq .serviceAccountName $account) $root.Values.serviceAccount.create) -}}
+    {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "ServiceAccount" "metadata" (dict "name" .serviceAccountName)) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $kept := list -}}
+{{- range include "kvd.extraObjects" $root | splitList "\n---" -}}
+  {{- $kept = append $kept (print (get (fromYaml .) "kind") "/" (dig "metadata" "name" "" (fromYaml .))) -}}
+{{- end -}}
+{{- $missing := list -}}
+{{- range uniq $needed -}}
+  {{- $object := lookup .apiVersion .kind $root.Release.Namespace .metadata.name -}}
+  {{- $managed := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $object) $root.Release.Name -}}
+  {{- /* An object of a parent chart has other labels, and stays. */ -}}
+  {{- if and $managed (eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $object) "server") -}}
+    {{- $_ := set .metadata "labels" (dict "app.kubernetes.io/component" "server") -}}
+    {{- $missing = append $missing . -}}
+  {{- end -}}
+{{- end -}}
+{{- range last . -}}
+  {{- if and (ne .serviceAccountName $account) $root.Values.rbac.create (contains `"name":"apiserver"` (toJson .volumes)) -}}
+    {{- $role := dict "apiGroup" "rbac.authorization.k8s.io" "kind" "Role" "name" $name -}}
+    {{- $subject := dict "kind" "ServiceAccount" "name" .serviceAccountName "namespace" $root.Release.Namespace -}}
+    {{- $missing = append $missing (dict "apiVersion" "rbac.authorization.k8s.io/v1" "kind" "RoleBinding" "metadata" (dict "name" (printf "%s-previous-%s" $name .serviceAccountName)) "roleRef" $role "subjects" (list $subject)) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $advice := "" -}}
+{{- range uniq $missing -}}
+  {{- if not (has (print .kind "/" .metadata.name) $kept) }}{{ $advice = printf "%s\n  - %s" $advice (toJson .) }}{{ end -}}
+{{- end -}}
+{{- with $advice -}}
+  {{- fail (printf "the running pods could not restart during this upgrade, because they need objects that it would delete. Nothing was changed. Add these to your values, and remove them once all pods are updated:\nextraObjects:%s" .) -}}
+{{- end -}}
+{{- end -}}

@@ -1,4 +1,4 @@
-"""Values that the chart must accept, by name. The first three are rendered in k8s/, the last two in golden files."""
+"""Values that the chart must accept, by name. The last two are rendered in golden files."""
 
 from kvdtest.chart.helm import CHART
 

@@ -10,7 +10,6 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import tempfile
 
 import pytest
@@ -834,17 +833,6 @@ def test_helm_lint_passes():
     result = subprocess.run(
         ["helm", "lint", "--strict", "--kube-version", "1.34.0", CHART], capture_output=True, text=True
     )
-    assert result.returncode == 0, result.stdout + result.stderr
-
-
-def test_the_manifests_need_no_custom_resources():
-    for path in (ROOT / "k8s").glob("*/kvd.yaml"):
-        for thing in yaml.safe_load_all(path.read_text()):
-            assert not re.search("monitoring.coreos.com|cert-manager.io", thing["apiVersion"]), path
-
-
-def test_the_manifests_are_up_to_date():
-    result = subprocess.run([sys.executable, ROOT / "k8s/render.py", "--check"], capture_output=True, text=True)
     assert result.returncode == 0, result.stdout + result.stderr
 
 

@@ -56,6 +56,7 @@ def test_everything_has_the_version_of_the_top_cmake_file():
     assert f"\n## {VERSION}" in (ROOT / "CHANGELOG.md").read_text()
     for path in (
         *(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile", "README.md")),
+        ROOT / "k8s/base/statefulset.yaml",
         *ROOT.glob("docs/*.md"),
     ):
         assert_generated(path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))

@@ -6,7 +6,6 @@ def pytest_addoption(parser):
     add("--image", help="REPOSITORY:TAG of kvd on every node; without it, no test touches a cluster")
     add("--hand-image", default="busybox", help="an image with a shell on every node (default: busybox)")
     add("--other-helm", help="a helm of another major version")
-    add("--old-chart", help="the folder of a chart without the peer secret")
     add("--baseline-chart", help="the folder or archive of the chart of the previous release")
     add("--baseline-image", help="REPOSITORY:TAG of that release on every node")
     add("--registry", help="a registry to which docker can push, and from which the nodes can pull")

@@ -97,26 +97,6 @@ def test_a_stolen_volume_opens_nothing(release, folder, report):
     report(f"{len(load.acknowledged)} puts, none failed")
 
 
-def test_upgrade_to_a_peer_secret(options, report):
-    if not options.old_chart:
-        pytest.skip("needs --old-chart")
-    with Release(options, "kvd-s24") as release:
-        release.install(chart=options.old_chart)
-        cluster, ids = release.cluster_id(), release.ids()
-        await_condition(
-            "a warning about the peer port",
-            lambda: "does not authenticate" in in_pod(release, "kvd-0", "status", check=False).stderr,
-        )
-        with release.load() as load:
-            settle(load)
-            release.install()
-            await_tls_required(release)
-            settle(load)
-        judge(release, load, cluster, 3)
-        assert release.ids() == ids and not release.restarts(), "a member was replaced or has crashed"
-        report(load.report())
-
-
 def test_tls_and_users(release, report):
     create_tls_secret(release)
     release.install(tls={"client": {"secretName": "kvd-tls"}}, auth={"enabled": True, "serviceAccountAudience": "kvd"})

@@ -160,8 +160,8 @@ networkPolicy:
 # -- The pods' ServiceAccount. To use an existing one, set `create: false` and its `name`.
 serviceAccount: {create: true, name: "", annotations: {}}
 
-# -- Create the Role and RoleBinding that the members need. If you turn this off, grant their ServiceAccount the
-# rules in templates/role.yaml yourself.
+# -- Create the Role and RoleBinding that the members need. Before you turn this off, grant their ServiceAccount
+# the rules in templates/role.yaml yourself.
 rbac: {create: true}
 
 # -- The pods' `securityContext`. For OpenShift, set runAsUser, runAsGroup and fsGroup to null.
@@ -292,7 +292,8 @@ initContainers: []
 # -- Any other pod template fields, such as `merge: {spec: {runtimeClassName: gvisor}}`. Lists replace the chart's.
 podTemplate: {merge: {}}
 
-# -- Additional Kubernetes objects. Strings are rendered as templates.
+# -- Additional Kubernetes objects. Strings are rendered as templates. Keep a Secret that pods mount in this list
+# until all of them are updated.
 extraObjects: []
 
 # -- Values shared with a parent chart.

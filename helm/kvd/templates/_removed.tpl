@@ -15,10 +15,10 @@ clientHeadlessService.enabled: {default: true, advice: the headless Service for 
 compaction.mode: {default: periodic, flag: auto-compaction-mode}
 compaction.retention: {default: 1h, flag: auto-compaction-retention}
 config.lease-reads: {default: false, advice: linearizable reads always use ReadIndex}
-leaderPriorities: {default: [], advice: "name the pods in config.leader-priority instead, such as kvd-0=2,kvd-2=0"}
+leaderPriorities: {default: [], flag: leader-priority}
 logLevel: {default: info, flag: log-level}
 membership.desiredReplicas.pollInterval: {default: 10s, advice: the leader polls once per config.membership-timeout}
-membership.desiredReplicas.source: {default: apiserver, advice: "members always read the StatefulSet, so they must be able to reach the API server"}
+membership.desiredReplicas.source: {default: apiserver, advice: "members always read the StatefulSet, so they need to reach the API server with the permissions in templates/role.yaml"}
 membership.maxCatchingUp: {default: 2, advice: up to 2 new members copy the data at a time}
 membership.maxVoters: {default: 7, flag: max-voters}
 membership.replaceAfterInactive: {default: 10s, flag: membership-timeout}
@@ -45,6 +45,8 @@ terminationGracePeriodSeconds: {default: 180, advice: the chart now computes it 
   {{- fail (printf "namespaceOverride=%s: this value was removed. For a new cluster, install the chart with --namespace=%s. For an existing one, don't just delete the value; move the release as described in docs/upgrade.md#a-release-with-namespaceoverride" . .) -}}
 {{- end }}{{ end -}}
 
+{{- /* For a subchart, the base path is like parent/charts/kvd/templates. */ -}}
+{{- $prefix := regexReplaceAll "^[^/]*/|charts/|templates$" .Template.BasePath "" | replace "/" "." -}}
 {{- $changes := list -}}
 {{- $options := list -}}
 {{- range $path, $removed := include "kvd.removedValues" . | fromYaml -}}
@@ -57,13 +59,18 @@ terminationGracePeriodSeconds: {default: 180, advice: the chart now computes it 
   {{- if not (has $given (list "null" (toJson $removed.default | trimAll "\""))) -}}
     {{- if eq $given "reinitialize" }}{{ $removed = dict "default" "" "advice" "only pods with neither persistence nor a backup start empty, and they need no setting" }}{{ end -}}
     {{- $changes = append $changes (printf "%s=%s: %s" $path $given ($removed.advice | default (printf "set config.%s instead" $removed.flag))) -}}
-    {{- $options = append $options (printf "--set-json '%s=%s'" $path (toJson $removed.default)) -}}
+    {{- $options = append $options (printf "--set-json '%s%s=%s'" $prefix $path (toJson $removed.default)) -}}
+    {{- if kindIs "slice" $value -}}
+      {{- $pods := list -}}
+      {{- range $ordinal, $priority := $value }}{{ $pods = append $pods (printf "%s-%d=%v" (include "kvd.fullname" $) $ordinal $priority) }}{{ end -}}
+      {{- $value = join "," $pods -}}
+    {{- end -}}
     {{- if and $removed.flag (not (hasKey $.Values.config (toString $removed.flag))) -}}
-      {{- $options = append $options (printf "--set-json 'config.%s=%s'" $removed.flag (toJson $value | replace "'" `'\''`)) -}}
+      {{- $options = append $options (printf "--set-json '%sconfig.%s=%s'" $prefix $removed.flag (toJson $value | replace "'" `'\''`)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- if $changes -}}
-  {{- fail (printf "these values were removed:\n  %s\nUpdate your values file, or with --reuse-values add:\n  %s" (join "\n  " $changes) (join " " $options)) -}}
+  {{- fail (printf "these values were removed:\n  %s\nUpdate your values file accordingly. With --reuse-values, these options move the flags and reset the rest:\n  %s" (join "\n  " $changes) (join " " $options)) -}}
 {{- end -}}
 {{- end -}}

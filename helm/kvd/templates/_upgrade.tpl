@@ -3,39 +3,44 @@ Checks that reject a harmful upgrade before Helm changes any object. These are t
 their output is discarded, so `helm template` and Argo CD render exactly what `helm install` does.
 */}}
 {{- define "kvd.validateUpgrade" -}}
-{{- $selector := include "kvd.selector" . | fromYaml -}}
+{{- $name := include "kvd.fullname" . -}}
 {{- $podSpecs := list -}}
 {{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
-  {{- if deepEqual $selector (pick (.metadata.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component") -}}
-    {{- $podSpecs = append $podSpecs .spec -}}
-  {{- end -}}
+  {{- if include "kvd.hasSelectorLabels" (list $ .) }}{{ $podSpecs = append $podSpecs .spec }}{{ end -}}
 {{- end -}}
 
 {{- $installed := dict -}}
-{{- $others := list -}}
+{{- $other := dict -}}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
   {{- $ofRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
-  {{- if and $ofRelease (eq .metadata.name (include "kvd.fullname" $)) -}}
-    {{- $installed = . -}}
-  {{- else if and $ofRelease (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .)) -}}
-    {{- $others = append $others .metadata.name -}}
+  {{- if and $ofRelease (dig "spec" "template" "metadata" "annotations" "kvd/settings" "" .) -}}
+    {{- /* A renamed alias looks just like a second one, so a second cluster has to be named explicitly. */ -}}
+    {{- $sameAlias := regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .) -}}
+    {{- if eq .metadata.name $name }}{{ $installed = . }}{{ else if or $sameAlias (not $.Values.fullnameOverride) }}{{ $other = . }}{{ end -}}
   {{- end -}}
 {{- end -}}
 
 {{- if $installed -}}
   {{- include "kvd.validateImmutableFields" (list . $installed) -}}
-  {{- include "kvd.validateExposure" (list . (append $podSpecs $installed.spec.template.spec)) -}}
-{{- else if and .Release.IsUpgrade $others -}}
-  {{- fail (printf "the new name %s would replace the cluster %s with an empty one. Nothing was changed. Keep nameOverride and fullnameOverride as they were. To add a second cluster to a parent chart, give its dependency an alias" (include "kvd.fullname" .) (first $others)) -}}
+{{- else if and .Release.IsUpgrade $other -}}
+  {{- fail (printf "the new name %s would replace the cluster %s with an empty one. Nothing was changed. To keep that cluster, set fullnameOverride=%s and nameOverride=%s. To add a second cluster to a parent chart, give its dependency an alias and a fullnameOverride" $name $other.metadata.name $other.metadata.name (get $other.spec.selector.matchLabels "app.kubernetes.io/name")) -}}
 {{- else -}}
-  {{- include "kvd.validateExposure" (list . $podSpecs) -}}
   {{- /* Chart 0.3.0 recorded namespaceOverride in this Secret. Without the value, Helm would delete that cluster. */ -}}
   {{- $record := printf "%s-%s-namespace" .Release.Name .Chart.Name | lower | replace "_" "-" -}}
   {{- with dig "data" "namespace" "" (lookup "v1" "Secret" .Release.Namespace $record) | b64dec -}}
     {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in docs/upgrade.md#a-release-with-namespaceoverride" .) -}}
   {{- end -}}
 {{- end -}}
+{{- range append $podSpecs (dig "spec" "template" "spec" dict $installed) | compact -}}
+  {{- include "kvd.validateAgainstOldPod" (list $ .) -}}
+{{- end -}}
 {{- include "kvd.validateOldPodsCanRestart" (list . $podSpecs) -}}
+{{- end -}}
+
+{{/* Not empty if an object has the labels that select this release's members. Arguments: root, object. */}}
+{{- define "kvd.hasSelectorLabels" -}}
+{{- $labels := dig "metadata" "labels" dict (last .) -}}
+{{- if deepEqual (mergeOverwrite (deepCopy $labels) (include "kvd.selector" (first .) | fromYaml)) $labels }}true{{ end -}}
 {{- end -}}
 
 {{/* Kubernetes rejects these changes too, but only after Helm has updated other objects. Arguments: root, StatefulSet. */}}
@@ -51,11 +56,8 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 
 {{- $old := include "kvd.persistenceOf" $set.spec.volumeClaimTemplates -}}
 {{- $new := include "kvd.persistenceOf" (include "kvd.claimTemplates" $root | fromYamlArray) -}}
-{{- if ne (empty $old) (empty $new) -}}
-  {{- fail "persistence.enabled cannot change in a running release. Nothing was changed. Save a snapshot, and restore it into a new release" -}}
-{{- end -}}
 {{- $orphan := printf "  %s delete statefulset %s --cascade=orphan" $kubectl $name -}}
-{{- range $key, $was := fromJson ($old | default "{}") -}}
+{{- range $key, $was := fromJson (ternary $old "{}" (and (ne $old "") (ne $new ""))) -}}
   {{- $wanted := get (fromJson $new) $key -}}
   {{- if ne $key "size" -}}
     {{- if not (deepEqual $was $wanted) -}}
@@ -84,15 +86,19 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 {{- end -}}
 {{- end -}}
 
-{{/* The Service changes at once, but the pods change one by one, or never. Arguments: root, pod specs. */}}
-{{- define "kvd.validateExposure" -}}
-{{- $service := (first .).Values.service -}}
-{{- if and (ne $service.type "ClusterIP") (not $service.allowUnauthenticated) -}}
-  {{- range last . -}}
-    {{- if not (regexMatch `"KVCTL_(USER|CERT)"` (toJson .)) -}}
-      {{- fail (printf "service.type=%s could expose running pods that don't require authentication. Nothing was changed. Enable authentication first, keeping the service values as they were, and wait until all pods are updated" $service.type) -}}
-    {{- end -}}
-  {{- end -}}
+{{/* Changes that are unsafe while pods of both revisions run. Arguments: root, old pod spec. */}}
+{{- define "kvd.validateAgainstOldPod" -}}
+{{- $v := (first .).Values -}}
+{{- $pod := toJson (last .) -}}
+{{- $exposed := and (ne $v.service.type "ClusterIP") (not $v.service.allowUnauthenticated) -}}
+{{- if and $exposed (not (regexMatch `"KVCTL_(USER|CERT)"` $pod)) -}}
+  {{- fail (printf "service.type=%s could expose running pods that don't require authentication. Nothing was changed. Enable authentication first, keeping the service values as they were, and wait until all pods are updated" $v.service.type) -}}
+{{- end -}}
+{{- if eq $v.persistence.enabled (contains `{"emptyDir":{},"name":"data"}` $pod) -}}
+  {{- fail "persistence.enabled cannot change in a running release. Nothing was changed. Save a snapshot, and restore it into a new release" -}}
+{{- end -}}
+{{- if and (contains `"KVD_INITIAL_CLUSTER_TOKEN"` $pod) (not (hasKey $v.config "initial-cluster-token")) -}}
+  {{- fail "the pods read their cluster token from a Secret, and new members couldn't join with a different one. Nothing was changed. Copy the token, which isn't confidential, to config.initial-cluster-token" -}}
 {{- end -}}
 {{- end -}}
 
@@ -123,12 +129,12 @@ restart. Such an upgrade has to keep them in extraObjects. Arguments: root, pod 
   {{- $kept = append $kept (print (get (fromYaml .) "kind") "/" (dig "metadata" "name" "" (fromYaml .))) -}}
 {{- end -}}
 {{- $missing := list -}}
-{{- range uniq $needed -}}
+{{- range $needs := uniq $needed -}}
   {{- $object := lookup .apiVersion .kind $root.Release.Namespace .metadata.name -}}
-  {{- $managed := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $object) $root.Release.Name -}}
-  {{- /* An object of a parent chart has other labels, and stays. */ -}}
-  {{- if and $managed (eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $object) "server") -}}
-    {{- $_ := set .metadata "labels" (dict "app.kubernetes.io/component" "server") -}}
+  {{- $annotations := dig "metadata" "annotations" dict $object -}}
+  {{- if and (hasKey $annotations "meta.helm.sh/release-name") (not (hasKey $annotations "helm.sh/resource-policy")) (include "kvd.hasSelectorLabels" (list $root $object)) -}}
+    {{- $_ := set .metadata "labels" (include "kvd.selector" $root | fromYaml) -}}
+    {{- with omit $annotations "meta.helm.sh/release-name" "meta.helm.sh/release-namespace" }}{{ $_ := set $needs.metadata "annotations" . }}{{ end -}}
     {{- $missing = append $missing . -}}
   {{- end -}}
 {{- end -}}
@@ -145,6 +151,6 @@ restart. Such an upgrade has to keep them in extraObjects. Arguments: root, pod 
   {{- if not (has (print .kind "/" .metadata.name) $kept) }}{{ $advice = printf "%s\n  - %s" $advice (toJson .) }}{{ end -}}
 {{- end -}}
 {{- with $advice -}}
-  {{- fail (printf "the running pods could not restart during this upgrade, because they need objects that it would delete. Nothing was changed. Add these to your values, and remove them once all pods are updated:\nextraObjects:%s" .) -}}
+  {{- fail (printf "the running pods could not restart during this upgrade, because they need objects that it would delete. Nothing was changed. Add these to kvd's values, and remove them once all pods are updated:\nextraObjects:%s" .) -}}
 {{- end -}}
 {{- end -}}

@@ -586,11 +586,12 @@ def test_removed_values_are_accepted_at_their_old_defaults():
         assert render(nested(defaults | {"namespaceOverride": namespace})) == render()
 
 
-def follow_the_advice(values):
+def follow_the_advice(values, **chart):
     """Returns the error for these values, and what is rendered with the options that it prints."""
     with pytest.raises(Refused) as refused:
-        template(values)
-    return str(refused.value), render(values, extra=shlex.split(re.search(r"--set-json .*", str(refused.value))[0]))
+        template(values, **chart)
+    options = shlex.split(re.search(r"--set-json .*", str(refused.value))[0])
+    return str(refused.value), render(values, extra=options, **chart)
 
 
 def test_other_settings_of_removed_values_are_rejected_at_once_with_advice_that_works():
@@ -600,6 +601,7 @@ def test_other_settings_of_removed_values_are_rejected_at_once_with_advice_that_
         assert fact.removeprefix("--") in re.search(rf"(?m)^  {path}=.*", error)[0]
         if fact.startswith("--"):
             assert settings[fact.removeprefix("--")] == other, path
+    assert settings["leader-priority"] == "kvd-0=2,kvd-1=1"
 
 
 def test_the_advice_keeps_a_flag_that_config_already_sets_and_drops_reinitialize():
@@ -767,6 +769,8 @@ def test_it_works_as_a_subchart():
         objects = render(values, chart=parent)
         image = pod_of(objects)["spec"]["containers"][0]["image"]
         assert image.startswith("r.example/kvd:"), image
+        _, objects = follow_the_advice({"kvd": {"logLevel": "debug"}}, chart=parent)
+        assert runtime_settings_of(objects)["log-level"] == "debug"
         values["kvd"]["enabled"] = False
         assert render(values, chart=parent) == {}
 

@@ -132,7 +132,9 @@ def test_old_pods_survive_the_removal_of_their_values(baseline, release, monkeyp
     log_the_load_in(release, monkeypatch)
     cluster = release.cluster_id()
     flags = [f"--set-json=image={json.dumps(json.loads(release.values({}))['image'])}"]
+    without_token = ["--set=bootstrap.token=,membership.desiredReplicas.source=apiserver"]
     flags += shlex.split(re.search("--set-json .*", upgrade(release, *flags, check=False).stderr)[0])
+    assert "Copy the token" in upgrade(release, *without_token, check=False).stderr
     flags.append(objects_to_keep(release, *flags))
     with release.load(PAUSE) as load:
         restart_old_pods_midway(release, load, *flags, f"--set={CHANGES['backup'][1]}")
@@ -150,7 +152,8 @@ def test_old_pods_survive_the_removal_of_their_values(baseline, release, monkeyp
 
 def test_old_pods_survive_a_new_service_account(options, release, monkeypatch, report):
     release.helm = options.other_helm or release.helm
-    release.install(auth={"enabled": True})  # A new pod needs the API server to get the root password.
+    # With authentication, a new pod needs the API server to get the root password.
+    release.install(auth={"enabled": True}, serviceAccount={"annotations": {"cloud-role": "backup"}})
     assert_installed_as_rendered(release)
     log_the_load_in(release, monkeypatch)
     cluster = release.cluster_id()
@@ -160,6 +163,7 @@ def test_old_pods_survive_a_new_service_account(options, release, monkeypatch, r
     with release.load(PAUSE) as load:
         restart_old_pods_midway(release, load, *flags)
         assert_installed_as_rendered(release)
+        assert release.get("serviceaccount", "kvd")["metadata"]["annotations"]["cloud-role"] == "backup"
         upgrade(release, "--set=updateStrategy.partition=0")
         release.await_updated()
         upgrade(release, "--set-json=extraObjects=[]")
@@ -175,6 +179,28 @@ def test_the_labels_of_the_pods_stay(release, report):
     refusal = upgrade(release, "--set=nameOverride=other", check=False).stderr
     assert release.get("service", "kvd")["spec"]["selector"]["app.kubernetes.io/name"] == "kvd"
     upgrade(release, "--set=nameOverride=other", *re.search("Add (--set \\S+)", refusal)[1].split())
+    report()
+
+
+def test_a_new_alias_does_not_replace_the_cluster(release, folder, report):
+    def install(values):
+        dependencies = [{"name": "kvd", "version": "*", "alias": alias} for alias in values]
+        parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}
+        (folder / "Chart.yaml").write_text(yaml.dump(parent))
+        stopped = json.dumps({alias: {"replicaCount": 0} | own for alias, own in values.items()})
+        command = (release.helm, "upgrade", "--install", "kvd", folder, "-n", release.namespace, "-f", "-")
+        return sh(*command, stdin=stopped, check=False).stderr
+
+    def clusters():
+        return {each["metadata"]["name"]: each["metadata"]["uid"] for each in release.get("statefulsets")["items"]}
+
+    (folder / "charts").mkdir()
+    (folder / "charts/kvd").symlink_to(CHART)
+    install({"first": {}})
+    before = clusters()
+    kept = dict(re.findall(r"(\w+Override)=([-\w]+)", install({"renamed": {}})))
+    install({"renamed": kept, "second": {"fullnameOverride": "second"}})
+    assert set(clusters()) == {"kvd-first", "second"} and before.items() <= clusters().items()
     report()
 
 
@@ -212,6 +238,7 @@ def test_larger_volumes(release, report):
         patched = release.shell(patch, check=False)
         assert patched.returncode == 0 or "must support resize" in patched.stderr
         release.shell(orphan)
+        assert "cannot change" in upgrade(release, "--set=persistence.enabled=false", check=False).stderr
         settle(load, 3)
         release.shell(repeat)
         release.await_updated()

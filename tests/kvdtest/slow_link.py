@@ -1,4 +1,4 @@
-"""Long or narrow links: a TCP proxy on 127.0.0.1 that delays bytes and limits their rate, and a packet router."""
+"""Long or narrow links: a TCP proxy that delays bytes and limits their rate, and a packet router."""
 
 import collections
 import contextlib
@@ -22,8 +22,8 @@ HELD = 256 << 10  # Bytes in one direction, besides those that the delay itself 
 class Direction:
     """Carries the bytes of one connection from `source` to `target`."""
 
-    def __init__(self, source, target, link):
-        self.source, self.target, self.link = source, target, link
+    def __init__(self, source, target, link, flowing=None):
+        self.source, self.target, self.link, self.flowing = source, target, link, flowing
         self.pieces = collections.deque()
         self.held = 0
         self.recording = bytearray()
@@ -58,6 +58,8 @@ class Direction:
                 free_at = max(free_at, due) + len(data) / self.link.bytes_per_second
                 due = free_at
             time.sleep(max(0.0, due - time.monotonic()))
+            if self.flowing:
+                self.flowing.wait()
             try:
                 self.target.sendall(data) if data else self.target.shutdown(socket.SHUT_WR)
             except OSError:
@@ -70,13 +72,16 @@ class Direction:
 
 
 class SlowLink:
-    """Passes connections to `port` on to `target`, a port, until the process ends."""
+    """Passes connections to `port` on to `target`, another port of `host`, until the process ends."""
 
-    def __init__(self, port, target, delay=0.0, bytes_per_second=0, records=False):
+    def __init__(self, port, target, delay=0.0, bytes_per_second=0, records=False, host="127.0.0.1"):
+        self.host = host
+        self.flowing = threading.Event()  # Clear it to stall all connections.
+        self.flowing.set()
         self.records = records
         self.recordings = []  # For each connection: the bytes of the caller, and those of the callee.
         self.target, self.delay, self.bytes_per_second = target, delay, bytes_per_second
-        self.listener = socket.create_server(("127.0.0.1", port))
+        self.listener = socket.create_server((host, port))
         threading.Thread(target=self.accept, daemon=True).start()
 
     def next_target(self):
@@ -86,15 +91,14 @@ class SlowLink:
         while True:
             caller, _ = self.listener.accept()
             try:
-                callee = socket.create_connection(("127.0.0.1", self.next_target()))
+                callee = socket.create_connection((self.host, self.next_target()))
             except OSError:
                 caller.close()
                 continue
             for end in (caller, callee):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            self.recordings.append(
-                (Direction(caller, callee, self).recording, Direction(callee, caller, self).recording)
-            )
+            there, back = Direction(caller, callee, self, self.flowing), Direction(callee, caller, self, self.flowing)
+            self.recordings.append((there.recording, back.recording))
 
 
 def distant_cluster(**link):

@@ -353,9 +353,9 @@ void CheckOtherClusters(Cluster& cluster, const kvd::v1::ContinuousBackup& backu
         cluster, Problem::WARNING,
         fmt::format("another cluster has uploaded to the same backup URL, {}: {:016x}",
                     backup.url(), fmt::join(backup.other_clusters(), ", ")),
-        fmt::format("kvd won't restore either cluster automatically. Stop the copy, such as a "
-                    "restore drill, or give it its own `--backup-url`. Then move the folder with "
-                    "its ID out of the backup. This cluster's folder is {:016x}.",
+        fmt::format("kvd won't restore either cluster automatically. Find out which one your "
+                    "clients use; after a failover, it may be the other. Stop the unused one and "
+                    "move its folder out of the backup. This cluster's folder is {:016x}.",
                     backup.timeline()));
   }
   if (!backup.competing_backups().empty()) {

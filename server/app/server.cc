@@ -515,7 +515,7 @@ void Server::Stop(std::function<void()> stopped) {
       .desired = config_.stop.ordinal ? platform_.desired.get() : nullptr,
       .facts = [this]() -> cluster::ShutdownPolicy::Facts {
         if (!serving_ || removed_) return {};
-        return {.member = true, .leaderless = node_.replica().leaderless()};
+        return {.member = true, .leaderless = node_.replica().leaderless(), .drained = drained_};
       },
       .request_restart_lock = std::bind_front(&Node::RequestRestartLock, &node_),
       .log = [](std::string_view line) { spdlog::info("{}", line); },
@@ -525,6 +525,7 @@ void Server::Stop(std::function<void()> stopped) {
               if (services_) services_->Drain();
             });
           },
+      .drain_clients = [this] { loop_->Post([this] { DrainClients(); }); },
       .shut_down = [this, stopped] { ShutDown(stopped); }};
   shutdown_driver_ = std::make_unique<cluster::ShutdownDriver>(std::move(parts), config_.stop);
   phase_ = Phase::kWaiting;
@@ -547,14 +548,20 @@ bool Server::SkipWaits() {
   return true;
 }
 
-void Server::StopAll() {
-  if (!services_) backup_store_.Cancel();  // Abort any restore, which would block Node::Stop.
-  waiting_port_.reset();
-  serving_ = false;
+// Closes the client port, and blocks until the requests in flight have finished or timed out.
+void Server::DrainClients() {
   if (services_) {
     services_->Drain();
     services_->Stop(config_.drain_timeout);
   }
+  drained_ = true;
+}
+
+void Server::StopAll() {
+  if (!services_) backup_store_.Cancel();  // Abort any restore, which would block Node::Stop.
+  waiting_port_.reset();
+  serving_ = false;
+  DrainClients();
   std::promise<void> stopped;
   const std::future<void> node_stopped = stopped.get_future();
   node_.Stop(kNodeStopTimeout, [done = std::move(stopped)]() mutable { done.set_value(); });

@@ -53,10 +53,10 @@ class Server final : private ProcessHooks {
   void Reload(const Config& now);
 
   // Shuts down in the background and then calls `stopped` from another thread. If configured
-  // (ShutdownPolicy), it first waits until the leader allows this member to restart, or has removed
-  // it from the cluster. It then finishes in-flight requests, transfers leadership and closes the
-  // Raft log. Call once, in any state. Acknowledged writes are safe even if the process is killed
-  // instead.
+  // (ShutdownPolicy), it first waits until the leader allows this member to restart. It then
+  // finishes in-flight requests, leaves the cluster if it was scaled down, transfers leadership and
+  // closes the Raft log. Call once, in any state. Acknowledged writes are safe even if the process
+  // is killed instead.
   void Stop(std::function<void()> stopped);
   // Cuts short the initial wait of Stop. Returns false if Stop is not waiting.
   bool SkipWaits();
@@ -91,6 +91,7 @@ class Server final : private ProcessHooks {
   void End(const absl::Status& status);
   void RestartForFullDisk(std::string_view error) const;
   void ShutDown(std::function<void()> stopped);
+  void DrainClients();
   void StopAll();
   void WatchDisk();
 
@@ -123,6 +124,7 @@ class Server final : private ProcessHooks {
   AuthLoader auth_loader_{&runtime_, &config_.services.auth, &platform_};
   BackupStore backup_store_{config_};
   std::atomic<bool> removed_ = false;
+  std::atomic<bool> drained_ = false;
   Node node_;
 
   // After Start, the next five fields are used only on `loop_`.

@@ -4,7 +4,7 @@ import collections
 import time
 
 from kvdtest.cluster import await_condition
-from kvdtest.grpc_client import GOAWAY, Connection
+from kvdtest.persistent_client import DrainingConnection, NotAccepted
 from kvdtest.protos import request_for
 from kvdtest.releases import await_raised
 
@@ -12,23 +12,6 @@ DEADLINE = 5  # Seconds.
 
 # `sent` is in seconds, and `took` in milliseconds.
 Sample = collections.namedtuple("Sample", "sent took ok")
-
-
-class NotAccepted(Exception):
-    """A GOAWAY has said that the server will not process the current call."""
-
-
-class DrainingConnection(Connection):
-    """Finishes its current call after a GOAWAY, as gRPC's libraries do."""
-
-    draining = False
-
-    def read_frame(self):
-        while (received := super().read_frame()) and received[0] == GOAWAY:
-            self.draining = True
-            if int.from_bytes(received[3][:4], "big") < self.next_stream - 2:
-                raise NotAccepted
-        return received
 
 
 class Client:

@@ -440,8 +440,10 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
   cluster::ShutdownDriver::Parts parts;
   parts.runtime = process->runtime.get();
   parts.desired = platform_.desired();
-  parts.facts = [process] {
+  const auto drained = std::make_shared<bool>(false);
+  parts.facts = [process, drained] {
     cluster::ShutdownPolicy::Facts facts;
+    facts.drained = *drained;
     facts.member = process->serving() && process->host->refusal.empty();
     if (facts.member) facts.leaderless = process->node->replica().leaderless();
     return facts;
@@ -454,6 +456,8 @@ void Cluster::Terminate(Host& host, std::function<void(std::string_view line)> s
     said(line);
   };
   parts.stop_being_ready = [] {};
+  // Simulated clients stay, so their requests also race with the removal.
+  parts.drain_clients = [drained] { *drained = true; };
   parts.shut_down = [this, number = host.number, life = process->number] {
     scheduler_.After(0, [this, number, life] {
       Host& ending = this->host(number);

@@ -59,6 +59,7 @@ void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
   }
   for (const std::string& line : output.lines) parts_.log(line);
   if (output.stop_being_ready && std::exchange(ready_, false)) parts_.stop_being_ready();
+  if (output.drain_clients) parts_.drain_clients();
   if (output.read_desired) {
     parts_.desired->Read(OnLoop(handle_, [this](const DesiredCount& count) {
       loop_->AssertCurrent();

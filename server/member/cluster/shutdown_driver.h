@@ -33,7 +33,8 @@ class ShutdownDriver {
     std::function<void(StopReason reason, Answered done)> request_restart_lock;
     std::function<void(std::string_view line)> log;
     std::function<void()> stop_being_ready;
-    std::function<void()> shut_down;  // Called once.
+    std::function<void()> drain_clients;  // Reports completion through `facts`.
+    std::function<void()> shut_down;      // Called once.
   };
 
   ShutdownDriver(Parts parts, ShutdownOptions options);

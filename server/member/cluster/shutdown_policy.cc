@@ -47,6 +47,8 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
     output.read_desired = true;
   }
   AwaitCount(now, output);
+  if (step_ == Step::kDrain && facts.drained)
+    Enter(Step::kLeave, now, "its removal from the cluster");
   Ask(now, output);
   CheckTimeouts(now, output);
   return output;
@@ -55,13 +57,8 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
 // Waits for the first read of the desired member count, and assumes a restart if it times out.
 void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
   if (step_ == Step::kBegin) {
-    step_ = Step::kReadCount;
-    step_began_ = now;
-    if (options_.ordinal) {
-      waits_for_ = "the desired number of members";
-    } else {
-      Begin(now, StopReason::kRestart, output);
-    }
+    Enter(Step::kReadCount, now, "the desired number of members");
+    if (!options_.ordinal) Begin(now, StopReason::kRestart, output);
   } else if (step_ == Step::kReadCount && now - step_began_ >= kFirstCountReadTimeout) {
     output.lines.emplace_back("cannot read the desired number of members; assuming a restart");
     Begin(now, StopReason::kUnknown, output);
@@ -105,23 +102,21 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
 }
 
 void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) {
+  const bool is_past_lock = step_ == Step::kDelay && plan_ != StopReason::kLeave;
   plan_ = plan;
+  if (plan == StopReason::kLeave) return BeginDelay(now, "draining clients before leaving", output);
+  if (is_past_lock) return;
+  if (options_.guard_max_wait == absl::ZeroDuration())
+    return BeginDelay(now, "it remains a member", output);
+  Enter(Step::kRestartLock, now, "the leader's permit to stop");
+}
+
+void ShutdownPolicy::Enter(Step step, absl::Duration now, std::string_view waits_for) {
+  step_ = step;
   step_began_ = now;
+  waits_for_ = waits_for;
   last_request_at_.reset();
   last_logged_at_.reset();
-  if (plan == StopReason::kLeave) {
-    step_ = Step::kLeave;
-    waits_for_ = "its removal from the cluster";
-    return;
-  }
-  // The member is already past the restart lock, so don't request it again.
-  if (step_ == Step::kDelay) return;
-  if (options_.guard_max_wait == absl::ZeroDuration()) {
-    BeginDelay(now, "it remains a member", output);
-    return;
-  }
-  step_ = Step::kRestartLock;
-  waits_for_ = "the leader's permit to stop";
 }
 
 void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
@@ -152,7 +147,7 @@ void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
                        Seconds(waited), waits_for_),
            output);
   } else if (step_ == Step::kDelay && (killed_soon || waited >= options_.delay)) {
-    Finish("", output);
+    EndDelay(now, output);
   }
 }
 
@@ -184,10 +179,15 @@ void ShutdownPolicy::BeginDelay(absl::Duration now, std::string_view why, Output
                              ? fmt::format("stopping: {}", why)
                              : fmt::format("stopping in {}: {}", Seconds(options_.delay), why));
   output.stop_being_ready = true;
-  step_ = Step::kDelay;
-  step_began_ = now;
-  waits_for_ = "clients to move to other members";
-  if (options_.delay == absl::ZeroDuration()) Finish("", output);
+  Enter(Step::kDelay, now, "clients to move to other members");
+  if (options_.delay == absl::ZeroDuration()) EndDelay(now, output);
+}
+
+void ShutdownPolicy::EndDelay(absl::Duration now, Output& output) {
+  if (plan_ != StopReason::kLeave) return Finish("", output);
+  // This step needs no timeout of its own, because the owner limits how long requests may take.
+  output.drain_clients = true;
+  Enter(Step::kDrain, now, "requests in flight");
 }
 
 void ShutdownPolicy::Finish(std::string_view why, Output& output) {

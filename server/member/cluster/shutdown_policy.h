@@ -2,10 +2,11 @@
 // lock, or stop immediately.
 //
 // An orchestrator does not say why it stops a process, so the policy infers the reason from the
-// desired member count. If the count excludes this member's ordinal, the member asks to be removed
-// and keeps voting until it is. Otherwise, or if the count is unknown, it assumes a restart, and
-// the leader removes any surplus member later. The count is polled until exit, because it may
-// change after the signal arrives.
+// desired member count. If the count excludes this member's ordinal, the member drains its clients,
+// asks to be removed and keeps voting until it is. Draining comes first because a removed member
+// never learns the outcome of the writes that it has forwarded. If the count includes the member or
+// is unknown, the policy assumes a restart, and the leader removes any surplus member later. The
+// count is polled until exit, because it may change after the signal arrives.
 //
 // It is a pure state machine. Every input carries the time since SIGTERM, and the owner executes
 // the outputs.
@@ -44,6 +45,7 @@ class ShutdownPolicy {
   struct Facts {
     bool member = false;
     absl::Duration leaderless;  // The time without a leader, or zero if one is known.
+    bool drained = false;       // Output::drain_clients has completed.
   };
 
   // The actions for the owner, in this order.
@@ -54,6 +56,7 @@ class ShutdownPolicy {
     bool read_desired = false;
     std::optional<StopReason> request_restart_lock{};
     bool stop_being_ready = false;  // Report "not ready" from now on.
+    bool drain_clients = false;     // Close the client port, and finish requests in flight.
     bool shut_down = false;         // Transfer leadership, finish requests in flight, and exit.
   };
 
@@ -73,13 +76,17 @@ class ShutdownPolicy {
   std::string_view waits_for() const { return waits_for_; }
 
  private:
-  enum class Step { kBegin, kReadCount, kRestartLock, kLeave, kDelay, kDone };
+  // A restart goes through kRestartLock and kDelay, and a scale-down through kDelay, kDrain and
+  // kLeave.
+  enum class Step { kBegin, kReadCount, kRestartLock, kDelay, kDrain, kLeave, kDone };
 
   void AwaitCount(absl::Duration now, Output& output);
   void Begin(absl::Duration now, StopReason plan, Output& output);
   void Ask(absl::Duration now, Output& output);
   void CheckTimeouts(absl::Duration now, Output& output);
   void BeginDelay(absl::Duration now, std::string_view why, Output& output);
+  void EndDelay(absl::Duration now, Output& output);
+  void Enter(Step step, absl::Duration now, std::string_view waits_for);
   void Finish(std::string_view why, Output& output);
   absl::Duration LeaveDeadline() const;
 

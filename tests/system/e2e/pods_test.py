@@ -18,7 +18,9 @@ import pytest
 
 from kvdtest.certificates import RSA, Authority
 from kvdtest.cluster import await_condition
+from kvdtest.load import Load
 from kvdtest.metrics import metric
+from kvdtest.persistent_client import PersistentWriter
 from kvdtest.protos import etcd
 from kvdtest.statefulset import ACCOUNT, Pods, empty_secret
 from kvdtest.users import DENIED, INVALID, READWRITE, Client, ask_again, base64url, jwt
@@ -49,6 +51,22 @@ def test_a_pod_that_is_scaled_down_leaves_the_cluster_and_exits_0():
         assert set(after.values()) & set(before.values()) == {before["kvd-0"]}
         assert pods.kvctl("get", "k", "--print-value-only").stdout == "v\n"
         assert len(pods.cluster_ids()) == 1
+
+
+@pytest.mark.parametrize("leader", ["kvd-0", "kvd-4"])
+def test_no_put_fails_at_pods_that_are_scaled_down(leader):
+    with Pods(5, ["--shutdown-delay=1s"]) as pods:
+        pods.await_members()
+        pods.kvctl("move-leader", leader)
+        # These clients return to their pod for as long as it accepts connections.
+        writers = [PersistentWriter(pod.endpoint, pods.members[0].endpoint) for pod in pods.members[1:]]
+        with Load(*(writer.put for writer in writers)) as load:
+            load.await_more(100)
+            pods.scale(1)
+            load.await_more(100)
+        assert [writer.failed for writer in writers] == [0] * 4
+        assert [pod.exits for pod in pods.members[1:]] == [[0]] * 4
+        assert list(ids(pods)) == ["kvd-0"]
 
 
 def test_pods_are_reached_at_their_new_addresses():

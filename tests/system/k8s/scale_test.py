@@ -5,6 +5,8 @@ import pytest
 from kvdtest.k8s.commands import await_condition, sh
 from kvdtest.k8s.release import Release
 from kvdtest.k8s.steps import drain, in_pod, judge, lose_volume, scale_steps, settle, upgrades_keep_the_scale
+from kvdtest.load import Load
+from kvdtest.persistent_client import PersistentWriter
 from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
@@ -75,11 +77,18 @@ def test_scale_from_five_to_one(release, report):
     cluster = release.cluster_id()
     with release.load() as load:
         settle(load)
-        release.scale(1)
-        took = release.await_members(1)
-        settle(load)
+        in_pod(release, "kvd-0", "move-leader", "kvd-4")
+        addresses = [pod["status"]["podIP"] for pod in release.pods().values()]
+        writers = [PersistentWriter(release.endpoint()).move_to(f"{address}:2379") for address in addresses]
+        with Load(*(writer.put for writer in writers), pause=0.01) as puts:
+            release.scale(1)
+            took = release.await_members(1)
+            settle(load)
     judge(release, load, cluster, 1)
-    report(f"members after {took:.0f} s", load.report())
+    assert [writer.failed for writer in writers] == [0] * 5
+    slowest = max(writer.slowest for writer in writers)
+    persistent = f"{len(puts.acknowledged)} puts on persistent connections, none failed, slowest {slowest:.2f} s"
+    report(f"members after {took:.0f} s", persistent, load.report())
 
 
 def test_scale_down_to_a_new_volume(release, report):

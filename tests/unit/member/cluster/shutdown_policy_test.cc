@@ -29,6 +29,7 @@ class Story {
 
   Output Tick() {
     now += kTick;
+    facts.drained = draining && !has_requests;
     return Note(policy_.Tick(now, facts));
   }
   Output Read(DesiredCount count) { return Note(policy_.DesiredRead(now, count)); }
@@ -58,6 +59,8 @@ class Story {
   std::string log;
   bool gone = false;
   bool retreated = false;
+  bool draining = false;
+  bool has_requests = false;  // Keeps the drain from completing.
   int permits_asked = 0;
   int leaves_asked = 0;
   int reads = 0;
@@ -69,6 +72,7 @@ class Story {
     for (const std::string& line : output.lines) log += line + "\n";
     gone = gone || output.shut_down;
     retreated = retreated || output.stop_being_ready;
+    draining = draining || output.drain_clients;
     if (output.request_restart_lock) {
       reason = *output.request_restart_lock;
       ++(reason == StopReason::kLeave ? leaves_asked : permits_asked);
@@ -106,13 +110,38 @@ TEST_CASE("a restart waits for the permit, is ready until then, and then serves 
   CHECK(story.leaves_asked == 0);
 }
 
+TEST_CASE("a member that was scaled down serves for the delay and drains before it leaves") {
+  Story story(InKubernetes(3));
+  story.has_requests = true;
+  story.RunUntilGone(absl::Seconds(4));
+  CHECK(story.retreated);
+  CHECK_FALSE(story.draining);
+  story.RunUntilGone(absl::Seconds(10));
+  CHECK(story.draining);
+  CHECK(story.leaves_asked == 0);
+  story.has_requests = false;
+  story.RunUntilGone(absl::Seconds(1));
+  CHECK(story.leaves_asked == 1);
+  CHECK(story.gone);
+}
+
+TEST_CASE("a member whose scale-down is undone during the delay still needs the restart lock") {
+  Story story(InKubernetes(3));
+  story.permit = FailedPrecondition("wait");
+  story.RunUntilGone(absl::Seconds(1));
+  story.desired.count = 5;
+  story.RunUntilGone(absl::Seconds(30));
+  CHECK(story.permits_asked > 0);
+  CHECK(story.leaves_asked == 0);
+  CHECK_FALSE(story.gone);
+}
+
 TEST_CASE("a member that was scaled down stops only after it was removed from the cluster") {
   Story story(InKubernetes(3));
   story.leave = FailedPrecondition("2 voters of 3 would be active");
   story.RunUntilGone(absl::Seconds(20));
   CHECK_FALSE(story.gone);
-  CHECK_FALSE(story.retreated);
-  CHECK(story.leaves_asked >= 15);
+  CHECK(story.leaves_asked >= 10);
   CHECK(story.permits_asked == 0);
   story.leave = absl::OkStatus();
   story.RunUntilGone(absl::Seconds(3));
@@ -136,8 +165,8 @@ TEST_CASE("a leaving member without an answer stops after its timeout") {
   story.leave = MakeStatus(absl::StatusCode::kUnavailable, "no answer");
   story.RunUntilGone(absl::Minutes(10));
   CHECK(story.gone);
-  CHECK(story.now >= absl::Seconds(45));
-  CHECK(story.now <= absl::Seconds(47));
+  CHECK(story.now >= absl::Seconds(50));
+  CHECK(story.now <= absl::Seconds(52));
 }
 
 TEST_CASE("if all members stop, no permit is needed") {
@@ -183,7 +212,7 @@ TEST_CASE("a later desired number turns a restart into a removal, and back") {
   story.RunUntilGone(absl::Seconds(10));
   CHECK(story.leaves_asked == 0);
   story.desired.count = 3;
-  story.RunUntilGone(absl::Seconds(5));
+  story.RunUntilGone(absl::Seconds(10));
   CHECK(story.leaves_asked > 0);
   story.desired.count = 4;
   story.RunUntilGone(absl::Seconds(5));
@@ -245,7 +274,7 @@ TEST_CASE("slots are counted from the first ordinal") {
   Story below(InKubernetes(4));
   below.Tick();
   below.Read({.kind = Kind::kCount, .count = 1, .first = 5});
-  CHECK(below.Tick().request_restart_lock == StopReason::kLeave);
+  CHECK(Holds(below.log, "leaving the cluster"));
 }
 
 TEST_CASE("a second signal ends every wait") {

@@ -117,9 +117,10 @@ spec:
       livenessProbe:
         httpGet: {path: /livez, port: admin}
         {{- mergeOverwrite (dict "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 6) $v.probes.liveness | toYaml | nindent 8 }}
+      {{- /* A partitioned pod must leave the Service before it asks its clients to reconnect, after 6 s. */}}
       readinessProbe:
         httpGet: {path: /readyz, port: admin}
-        {{- mergeOverwrite (dict "periodSeconds" 5 "timeoutSeconds" 3 "failureThreshold" 3) $v.probes.readiness | toYaml | nindent 8 }}
+        {{- mergeOverwrite (dict "periodSeconds" 2 "timeoutSeconds" 3 "failureThreshold" 3) $v.probes.readiness | toYaml | nindent 8 }}
       resources:
         {{- toYaml $v.resources | nindent 8 }}
       securityContext:

@@ -77,6 +77,7 @@ class Services::Running {
       : options_(options),
         parts_(WithHandlers(parts)),
         memory_guard_(parts.backend),
+        goaway_(options.election_timeout),
         services_(options, parts_,
                   {.each_second = [this] { EachSecond(); },
                    // The hub never reaches this limit, because watchers are also charged to the
@@ -338,6 +339,10 @@ class Services::Running {
   }
 
   void ReadLinearizably(Probe::Done done) {
+    // Wait for an ordinary election, but no longer. The kubelet sends one probe at a time, so
+    // probes that run into their timeout would keep a partitioned pod in its Service for longer.
+    if (parts_.replica->leaderless() > options_.election_timeout)
+      return std::move(done)(ToStatus(Error::kNoLeader));
     Call call;
     call.timeout = kProbeReadTimeout;
     context_.Read(call, [this, done = std::move(done)](absl::Status status) mutable {

@@ -1,6 +1,8 @@
 """The leadership leaves a slow member and follows the priorities. A slow member sheds its clients."""
 
+import functools
 import re
+import signal
 import time
 
 import pytest
@@ -8,6 +10,7 @@ import pytest
 from kvdtest.cluster import await_condition, fetch, with_mounts
 from kvdtest.faults import start_with_disk_faults, start_with_values_in_files, starved
 from kvdtest.grpc_client import GOAWAY, Connection
+from kvdtest.persistent_client import PersistentWriter
 from kvdtest.programs import alias
 from kvdtest.protos import etcd
 from kvdtest.users import Client
@@ -142,13 +145,31 @@ def test_a_member_without_a_leader_sheds_its_clients_and_keeps_their_watches(clu
         assert watch.read_answer().created
         for member in others:
             member.kill()
+        began = time.monotonic()
         goaway = next(payload for kind, _, _, payload in iter(watch.read_frame, None) if kind == GOAWAY)
+        assert time.monotonic() - began < 10
         assert goaway[4:] == bytes(4)  # NO_ERROR
+        # The probe reports the reason, instead of running into its timeout.
+        assert "no leader" in fetch(alone, "/readyz")[1]
         Client(alone).do("KV/Range", key="watched", serializable=True)
         for member in others:
             member.start()
         await_condition("a put", lambda: cluster.kvctl("put", "watched", "v", check=False).returncode == 0)
         assert watch.read_answer().events
+
+
+def test_a_failover_disconnects_no_client_of_the_other_members(new_cluster):
+    cluster = new_cluster(3, ["--election-timeout=1000"]).start()
+    leader = cluster.leader()
+    writers = [PersistentWriter(member.endpoint) for member in cluster.members if member is not leader]
+    assert all(writer.put(0) for writer in writers)
+    connections = [writer.connection for writer in writers]
+    leader.signal(signal.SIGSTOP)  # Unlike a crash, this makes the others wait for the election timeout.
+    for writer in writers:
+        await_condition("a put", functools.partial(writer.put, 1))
+    leader.kill()
+    assert [writer.connection for writer in writers] == connections
+    assert not any(connection.draining for connection in connections)
 
 
 def problems_for(client):

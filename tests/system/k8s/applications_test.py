@@ -14,6 +14,7 @@ from kvdtest.environment import BIN
 from kvdtest.k8s.commands import await_condition, sh
 from kvdtest.k8s.steps import await_kvctl, check_secured, in_pod, read_secret
 from kvdtest.load import Load
+from kvdtest.persistent_client import PersistentWriter
 from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
@@ -65,6 +66,39 @@ def test_readme_and_quickstart(registry, release, stack, folder, report):
     report(f"the first put came {took:.0f} s after the first helm command")
 
 
+def cut_off(stack, options, release, pod):
+    """Drops the pod's peer traffic until `stack` is closed. Clients and the kubelet still reach it."""
+    iptables = (os.path.join(options.chaos, "node"), "exec", release.node_of(pod).removeprefix("node"), "iptables")
+    address = release.pods()[pod]["status"]["podIP"]
+    for side in "--sport", "--dport":
+        rule = ("FORWARD", "-s", address, "-p", "tcp", side, "2380", "-j", "DROP")
+        sh(*iptables, "-I", *rule)
+        stack.callback(sh, *iptables, "-D", *rule)
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_a_partition_moves_only_the_clients_of_that_pod(chaos_driver, options, release, stack, report, role):
+    release.install(spread={"mode": "hard"})
+    writers = {
+        name: PersistentWriter(release.endpoint()).move_to(f"{pod['status']['podIP']}:2379")
+        for name, pod in release.pods().items()
+    }
+    leader = release.leader()
+    victim = leader if role == "leader" else min(writers.keys() - {leader})
+    moving = writers.pop(victim)
+    connections = [writer.connection for writer in writers.values()]
+    with Load(*(writer.put for writer in writers.values()), pause=0.1) as others:
+        cut_off(stack, options, release, victim)
+        began = time.monotonic()
+        with Load(moving.put, pause=0.1) as load:
+            load.await_more(1)
+            took = time.monotonic() - began
+        others.await_more(10)
+    assert moving.failed > 0 and took < 10
+    assert [writer.connection for writer in writers.values()] == connections
+    report(f"puts succeeded again after {took:.1f} s")
+
+
 @pytest.mark.needs("docker")
 def test_a_client_leaves_a_pod_that_is_cut_off(registry, chaos_driver, options, release, stack, report):
     push_images(release)
@@ -78,12 +112,7 @@ def test_a_client_leaves_a_pod_that_is_cut_off(registry, chaos_driver, options, 
         return any("kvd.v1.KV" in line and not line.endswith(" 0") for line in metrics.stdout.splitlines())
 
     (used,) = filter(has_the_client, release.pods())
-    iptables = (os.path.join(options.chaos, "node"), "exec", release.node_of(used).removeprefix("node"), "iptables")
-    address = release.pods()[used]["status"]["podIP"]
-    for side in "--sport", "--dport":
-        rule = ("FORWARD", "-s", address, "-p", "tcp", side, "2380", "-j", "DROP")
-        sh(*iptables, "-I", *rule)
-        stack.callback(sh, *iptables, "-D", *rule)
+    cut_off(stack, options, release, used)
     began = time.monotonic()
     await_condition("a failed put", lambda: "hello" not in output.readline())
     await_condition("a put at another member", lambda: "hello" in output.readline(), timeout=90)

@@ -474,7 +474,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
-          periodSeconds: 5
+          periodSeconds: 2
           timeoutSeconds: 3
         resources:
           limits:

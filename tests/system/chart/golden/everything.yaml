@@ -576,7 +576,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
-          periodSeconds: 2
+          periodSeconds: 1
           timeoutSeconds: 3
         resources:
           limits:

@@ -1,11 +1,12 @@
 #include "server/api/limits/goaway_timer.h"
 
 #include <catch2/catch_test_macros.hpp>
+#include <vector>
 
 namespace kv::api {
 
 TEST_CASE("one GOAWAY follows 20 s of unreadiness, and another only after a minute of health") {
-  GoAwayTimer timer;
+  GoAwayTimer timer(absl::Seconds(1));
   int now = 0;
   const auto sent = [&](bool keeps_up, int seconds) {
     int count = 0;
@@ -22,17 +23,32 @@ TEST_CASE("one GOAWAY follows 20 s of unreadiness, and another only after a minu
   CHECK(sent(false, 22) == 1);
 }
 
-TEST_CASE("a GOAWAY follows each 20 s without a leader, and none follows an election") {
-  GoAwayTimer timer;
-  const auto sent = [&](int seconds) {
-    int count = 0;
-    for (int i = 0; i <= seconds; ++i) count += timer.DueWithoutLeader(absl::Seconds(i)) ? 1 : 0;
-    return count;
-  };
-  CHECK(sent(19) == 0);
-  CHECK(sent(19) == 0);
-  CHECK(sent(65) == 3);
-  CHECK(sent(20) == 1);
+namespace {
+
+// Returns the seconds at which a GOAWAY is due during an outage of this length.
+std::vector<int> GoAwaysWithoutLeader(GoAwayTimer& timer, int seconds) {
+  std::vector<int> due;
+  for (int i = 0; i <= seconds; ++i) {
+    if (timer.DueWithoutLeader(absl::Seconds(i))) due.push_back(i);
+  }
+  return due;
+}
+
+}  // namespace
+
+TEST_CASE("a GOAWAY follows 6 s without a leader and is repeated, but none follows an election") {
+  GoAwayTimer timer(absl::Seconds(1));
+  CHECK(GoAwaysWithoutLeader(timer, 5).empty());
+  CHECK(GoAwaysWithoutLeader(timer, 5).empty());
+  CHECK(GoAwaysWithoutLeader(timer, 65) == std::vector{6, 12, 24, 44, 64});
+  CHECK(GoAwaysWithoutLeader(timer, 6) == std::vector{6});
+}
+
+TEST_CASE("a long election timeout postpones the GOAWAY, and a short one doesn't advance it") {
+  GoAwayTimer slow(absl::Seconds(5));
+  CHECK(GoAwaysWithoutLeader(slow, 50) == std::vector{30, 50});
+  GoAwayTimer fast(absl::Milliseconds(100));
+  CHECK(GoAwaysWithoutLeader(fast, 6) == std::vector{6});
 }
 
 }  // namespace kv::api

@@ -149,8 +149,8 @@ peer:
   secretName: ""
 
 networkPolicy:
-  # -- Open the peer port only to members, and the client port only to the release's namespace until clients must
-  # use both TLS and authentication. The admin port is open to all.
+  # -- Only members can reach the peer port. By default, only the release's namespace can reach the client port,
+  # or every namespace once TLS and authentication are both required, and anyone can reach the admin port.
   enabled: true
   # -- NetworkPolicyPeers that may reach the client port instead, such as `{namespaceSelector: {}}`.
   allowClientsFrom: []
@@ -196,7 +196,7 @@ backup:
   # -- How often new writes are uploaded.
   interval: 10s
 
-# -- Bootstrap the cluster from a kvd or etcd backup if all volumes are empty. An existing cluster is never affected.
+# -- Bootstrap the cluster from a kvd or etcd backup if all volumes are empty. Existing data is never overwritten.
 restore:
   # -- Turn the restore on. It needs exactly one source: pvc, upload or url.
   enabled: false
@@ -217,7 +217,7 @@ restore:
   # --bump-revision to kvctl instead.
   bumpRevision: 1000000000
 
-# -- After a permanent loss of quorum, the pod that continues alone and the ID of the cluster to abandon, as printed
+# -- After a permanent loss of quorum, the surviving pod to rebuild from and the old cluster's ID, as printed
 # by `kvctl recover plan`. It takes effect once, when you next restart that pod.
 recovery: {forceNewCluster: {pod: "", cluster: ""}}
 

@@ -18,7 +18,7 @@ spec:
         app.kubernetes.io/name: kvd
         app.kubernetes.io/instance: kvd
         app.kubernetes.io/component: server
-        app.kubernetes.io/managed-by: kustomize  # Selects the NetworkPolicy in policies.yaml.
+        app.kubernetes.io/managed-by: kustomize  # The NetworkPolicy selects this label.
         kvd/secured: "false"  # Keeps these pods closed to other namespaces during a switch to the chart.
       annotations:
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp

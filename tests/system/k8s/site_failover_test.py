@@ -101,6 +101,7 @@ class Runbook:
         self.ca = Authority(folder / "ca")
 
     def run(self, commands, cluster_id="", swapped=False, check=True, timeout=600):
+        commands = f"OLD=east\n{commands}"
         if swapped:
             commands = re.sub("east|west", lambda site: "west" if site[0] == "east" else "east", commands)
         commands = re.sub(r"--(?:kube-)?context (\S+) -n kvd", r"-n kvd-site-\1", commands)

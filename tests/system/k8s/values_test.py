@@ -377,7 +377,7 @@ def test_the_password_outlives_the_release(release, report):
     upgrade(release, "--set=service.type=NodePort")
     made = [read_secret(release, name) for name in ("kvd-root", "kvd-auto-ca")]
     roll_back(release)
-    assert "stays on once enabled" in sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
+    assert "unless it was enabled earlier" in sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
     assert in_pod(release, "kvd-0", "put", "k", "v", check=False).returncode != 0
     release.shell(blocks("docs/connecting.md", "Turn the login off")[0])
     in_pod(release, "kvd-0", "put", "k", "v")

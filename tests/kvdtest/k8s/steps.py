@@ -312,12 +312,14 @@ def keep_in_claim(release, file):
     for thing in (claim, pod):
         sh("kubectl", "-n", release.namespace, "create", "-f", "-", stdin=json.dumps(thing))
     release.k("wait", "pod/keeper", "--for=condition=Ready", "--timeout=5m")
-    with open(file, "rb") as content:
-        subprocess.run(
-            ["kubectl", "-n", release.namespace, "exec", "-i", "keeper", "--", "sh", "-c", "cat > /volume/last.db"],
-            stdin=content,
-            check=True,
-        )
+
+    def copied():
+        """On an overloaded node, `kubectl exec -i` can lose its input and still succeed."""
+        command = ["kubectl", "-n", release.namespace, "exec", "-i", "keeper", "--", "sh", "-c"]
+        done = subprocess.run([*command, "tee /volume/last.db | wc -c"], input=file.read_bytes(), capture_output=True)
+        return done.stdout.strip() == b"%d" % file.stat().st_size or done
+
+    await_condition("a complete copy of the backup", copied)
     release.k("delete", "pod", "keeper", "--grace-period=0", "--force")
 
 

@@ -752,9 +752,10 @@ void Cluster::After(SimLoop& loop) {
   if (loop.kind() == LoopKind::kNode && !process->host->rotten && !process->host->corrupt &&
       process->host->process.get() == process) {
     const std::string corruption = process->node->membership_status().disk.damage();
-    if (!corruption.empty() && corruption.find("Input/output error") == corruption.npos)
+    if (!corruption.empty() && corruption.find("Input/output error") == corruption.npos) {
       FailRun(
           fmt::format("{} reports damage on an intact disk: {}", process->host->name, corruption));
+    }
   }
   if (!process->serving() || process->host->process.get() != process) return;
   process->port->CheckBudget();

@@ -66,7 +66,7 @@ spec:
             failureThreshold: 360
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
-            periodSeconds: 2
+            periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 3
           livenessProbe:

@@ -120,7 +120,7 @@ spec:
       {{- /* A partitioned pod must leave the Service before it asks its clients to reconnect, after 6 s. */}}
       readinessProbe:
         httpGet: {path: /readyz, port: admin}
-        {{- mergeOverwrite (dict "periodSeconds" 2 "timeoutSeconds" 3 "failureThreshold" 3) $v.probes.readiness | toYaml | nindent 8 }}
+        {{- mergeOverwrite (dict "periodSeconds" 1 "timeoutSeconds" 3 "failureThreshold" 3) $v.probes.readiness | toYaml | nindent 8 }}
       resources:
         {{- toYaml $v.resources | nindent 8 }}
       securityContext:

@@ -57,7 +57,7 @@ CASES = {
                 }
             },
             "auth": {"enabled": True, "secretName": "my-password", "serviceAccountAudience": "kvd"},
-            "probes": {"readiness": {"periodSeconds": 1}},
+            "probes": {"readiness": {"periodSeconds": 2}},
             "podTemplate": {"merge": {"spec": {"hostNetwork": False}}},
             "extraObjects": [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "mine"}}],
         },

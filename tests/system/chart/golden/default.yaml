@@ -474,7 +474,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
-          periodSeconds: 2
+          periodSeconds: 1
           timeoutSeconds: 3
         resources:
           limits:

@@ -576,7 +576,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
-          periodSeconds: 1
+          periodSeconds: 2
           timeoutSeconds: 3
         resources:
           limits:

@@ -1,7 +1,8 @@
 // The IDs of a cluster's backup timelines.
 //
 // A backup forks if a cluster and a copy of it, started from copies of its disks, both write to it.
-// Each branch of the history is called a timeline, and has its own folder (see docs/backups.md).
+// Each branch of the history is called a timeline, and has its own folder (see
+// docs/operate/backup.md).
 #pragma once
 
 #include <cstdint>

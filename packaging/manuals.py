@@ -1,4 +1,4 @@
-"""Makes the man pages, kvd.yaml, docs/flags.md and docs/kvctl-reference.md from the output of --help.
+"""Makes the man pages, kvd.yaml, docs/reference/flags.md and docs/reference/kvctl.md from the output of --help.
 
 So the tables of flags in the programs are the only source of these texts.
 """
@@ -55,7 +55,7 @@ def config_file(binaries):
         #     kvctl init host1 host2 host3
         #
         # It writes a replacement of this file for each machine, and prints the next steps. See
-        # /usr/share/doc/kvd/docs/install.md.
+        # /usr/share/doc/kvd/docs/operate/install.md.
         """)
     for title, settings in settings_of(binaries).items():
         if title == "Other":  # These name files with settings, which such a file cannot do.
@@ -174,8 +174,8 @@ def kvctl_reference(binaries):
 
         <!-- Generated from kvctl --help: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
 
-        This page has the help text of each command. See the [kvctl guide](kvctl.md) for an introduction and the
-        [exit codes](kvctl.md#reference).
+        This page has the help text of each command. See the [kvctl guide](../develop/kvctl.md) for an introduction and the
+        [exit codes](../develop/kvctl.md#reference).
         """)
     text += section("## Overview", overview) + section("## Global flags", run(binaries / "kvctl", "options"))
     for path, help_text in commands:

@@ -50,7 +50,7 @@ class Release:
         write(share / "man/man1/kvctl.1", manuals.kvctl_page(self.binaries, self.version))
         for shell, path in COMPLETIONS.items():
             write(share / path, run(self.binaries / "kvctl", "completion", shell))
-        for path in ROOT / "README.md", ROOT / "SECURITY.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").iterdir():
+        for path in ROOT / "README.md", ROOT / "SECURITY.md", ROOT / "CHANGELOG.md", *sorted(ROOT.glob("docs/**/*.*")):
             copy(path, share / "doc/kvd" / path.relative_to(ROOT))
         libraries.copy_licences(licences, share / "doc/kvd/licenses")
 

@@ -1,4 +1,4 @@
-"""The program of docs/tutorial.md."""
+"""The program of docs/develop/tutorial.md."""
 
 import os
 import pathlib

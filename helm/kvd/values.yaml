@@ -43,7 +43,7 @@ resources:
   # heartbeats and causes elections.
   limits: {memory: 1Gi}
 
-# -- Any other kvd flag, without its dashes; see docs/flags.md. For example: `quota-backend-bytes: 4Gi`,
+# -- Any other kvd flag, without its dashes; see docs/reference/flags.md. For example: `quota-backend-bytes: 4Gi`,
 # `election-timeout: 2500` or `log-format: json`. Changing `log-level` or `quota-backend-bytes` doesn't restart
 # the pods. The chart's own defaults are `auto-compaction-retention: 1h`, `busy-poll: false`, `shutdown-delay: 5s`,
 # `shutdown-drain-timeout: 15s` and `shutdown-guard-max-wait: 120s`.
@@ -83,7 +83,7 @@ metrics:
   # -- If Prometheus discovers the pods in another way, give the PromQL matchers that select this release's
   # members, such as `job="pods", namespace="shop", app="kvd"`. The alerts and the dashboard use them.
   selector: ""
-  # -- Alerting rules for the Prometheus operator; see docs/alerts.md.
+  # -- Alerting rules for the Prometheus operator; see docs/operate/troubleshooting.md.
   prometheusRule:
     # -- Create the PrometheusRule.
     enabled: false
@@ -91,8 +91,8 @@ metrics:
     labels: {}
     # -- Labels to add to each alert, such as `team: storage`.
     alertLabels: {}
-    # -- URL of your copy of docs/alerts.md. Each alert links to its section there.
-    runbookUrl: docs/alerts.md
+    # -- URL of your copy of docs/operate/troubleshooting.md. Each alert links to its section there.
+    runbookUrl: docs/operate/troubleshooting.md
     # -- Alerts to leave out, such as `KvdSlowPeer`.
     disabled: []
   # -- A ConfigMap with a Grafana dashboard, which Grafana's sidecar finds by its labels.
@@ -181,7 +181,7 @@ containerSecurityContext:
 
 ## Backup and recovery
 
-# -- Continuous backup; see docs/kubernetes-backups.md.
+# -- Continuous backup; see docs/operate/kubernetes-backups.md.
 backup:
   # -- Where to back up: `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`, or `file:///path` on a
   # volume in extraVolumeMounts that all pods share.

@@ -8,7 +8,7 @@
 // Because the version changes only through the log, a member that replays the log applies every
 // entry under the same rules as the others did. An empty state has kInitialClusterVersion, and a
 // new cluster's first command raises it to the highest version that all initial members support.
-// See docs/upgrade.md.
+// See docs/operate/upgrade.md.
 #pragma once
 
 #include <cstdint>

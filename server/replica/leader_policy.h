@@ -1,5 +1,5 @@
 // LeaderPolicy decides every automatic leadership transfer: whether the leader steps down, and
-// which voter succeeds it. docs/leadership.md describes the rules for operators.
+// which voter succeeds it. docs/operate/high-availability.md describes the rules for operators.
 //
 // A transfer is either forced or voluntary. A forced transfer starts immediately and picks the best
 // available voter, because the leader can't continue. A voluntary transfer replaces a working

@@ -41,8 +41,8 @@ absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
                                              const Credentials& hidden,
                                              const std::atomic<bool>* cancelled);
 
-// Finds credentials in the sources listed in docs/backups.md. Role credentials are renewed after
-// half their lifetime, and stay in use until they expire if the renewal fails. Thread-safe.
+// Finds credentials in the sources listed in docs/operate/backup.md. Role credentials are renewed
+// after half their lifetime, and stay in use until they expire if the renewal fails. Thread-safe.
 class CredentialSource {
  public:
   CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);

@@ -51,7 +51,8 @@ class ObjectStore {
 // Whether the text begins with s3:// or file://.
 bool IsObjectStoreUrl(std::string_view text);
 
-// Validates the URL and the AWS_ variables in `environment` (docs/backups.md) without any I/O. Once
+// Validates the URL and the AWS_ variables in `environment` (docs/operate/backup.md) without any
+// I/O. Once
 // `*cancelled` is true, calls on the store fail quickly. `cancelled` may be null.
 absl::StatusOr<std::unique_ptr<ObjectStore>> OpenObjectStore(std::string_view url,
                                                              const Variables& environment,

@@ -3,7 +3,7 @@
 The programs are in tests/bench/crowd, and use etcd's Go client at its default settings. Processor time is the sum
 of all members, and memory is the peak of the largest one. The exit status is 1 if a program gets errors from kvd
 but none from etcd, or if kvd exceeds its memory limit. The exceptions are the requests beyond the limits for one
-request in docs/limits.md.
+request in docs/reference/limits.md.
 """
 
 import argparse

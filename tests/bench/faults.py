@@ -1,6 +1,6 @@
 """Measures what clients notice of one sick member of three, for kvd and etcd. Takes about five minutes.
 
-Prints the table of docs/performance.md, and plots latency over time. Exits with 1 if kvd misses a target.
+Prints the table of docs/design/performance.md, and plots latency over time. Exits with 1 if kvd misses a target.
 """
 
 import argparse

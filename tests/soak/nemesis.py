@@ -417,7 +417,7 @@ class Nemesis:
         links = chance.sample(list(itertools.combinations(self.cluster.members, 2)), chance.randint(1, 5))
         self.drop(chance, "broken_links", links + [link[::-1] for link in links])
 
-    # ---- keys, changed as docs/secure.md and docs/backups.md say, and the bucket
+    # ---- keys, changed as docs/operate/security.md and docs/operate/backup.md say, and the bucket
 
     def new_certificate(self, _):
         def serves(member):

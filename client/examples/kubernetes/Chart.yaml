@@ -1,4 +1,4 @@
 apiVersion: v2
 name: greeter
-description: An application that uses kvd; see docs/quickstart.md
+description: An application that uses kvd; see docs/getting-started/kubernetes.md
 version: 1.0.0

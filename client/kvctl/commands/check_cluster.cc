@@ -282,7 +282,8 @@ Command CheckCommand() {
           "Writes a key, reads it at each endpoint, deletes it, and checks that a watch reports\n"
           "both changes. The other members must apply the write. If there is a continuous backup,\n"
           "waits up to 30s (or --command-timeout) for the upload, and fails if it does not work.\n"
-          "Then prints ADVICE where the cluster differs from the checklist in docs/production.md.\n"
+          "Then prints ADVICE where the cluster differs from the checklist in "
+          "docs/operate/production.md.\n"
           "The exit code is 1 if any test fails. Advice does not change it.\n\n"
           "Examples:\n"
           "  kvctl check cluster --members 3",

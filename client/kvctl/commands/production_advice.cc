@@ -72,7 +72,8 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
     const auto set = [&](const std::string& flags, const std::string& value) {
       return "; set " + (RunsInPod(member) ? "the chart's value " + value : flags);
     };
-    const std::string in_order = " as in docs/connecting.md#secure-a-running-application";
+    const std::string in_order =
+        " as in docs/operate/kubernetes-security.md#secure-a-running-application";
     expect(settings.authenticates_peers(), "peers",
            "the peer port accepts any caller" + set("--peer-secret-file", "peer.secretName"));
     expect(settings.client_tls(), "tls",

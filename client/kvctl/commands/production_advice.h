@@ -1,4 +1,4 @@
-// Compares a cluster with the checklist in docs/production.md.
+// Compares a cluster with the checklist in docs/operate/production.md.
 #pragma once
 
 #include <string>

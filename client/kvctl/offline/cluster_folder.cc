@@ -20,7 +20,7 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr std::string_view kReplaceCa = "see \"Replace the CA\" in docs/secure.md";
+constexpr std::string_view kReplaceCa = "see \"Replace the CA\" in docs/operate/security.md";
 
 std::string UtcDay(absl::Time time) {
   return absl::FormatTime("%Y-%m-%d", time, absl::UTCTimeZone());

@@ -1,5 +1,6 @@
 // The folder where `kvctl init` and `kvctl cert` keep the CA and the files for each host and
-// client. docs/secure.md describes the layout. Error messages are suitable for showing to the user.
+// client. docs/operate/security.md describes the layout. Error messages are suitable for showing to
+// the user.
 //
 // Directories have mode 0700. Host secrets have mode 0640 so that the service can read them after
 // they are copied to /etc/kvd, where new files inherit the kvd group. All writes are atomic.

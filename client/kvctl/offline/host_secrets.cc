@@ -134,7 +134,8 @@ std::vector<std::string> JwtOption(const std::string& setting, std::string_view 
 bool UsesHmac(const std::string& setting) { return setting.find("sign-method=HS") != setting.npos; }
 
 std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string& value) {
-  const std::string advice = "replace this key on all members; see \"Tokens\" in docs/secure.md.";
+  const std::string advice =
+      "replace this key on all members; see \"Tokens\" in docs/operate/security.md.";
   std::vector<HostSecret> secrets;
   std::optional<std::string> signing_key;
   for (const std::string& path : JwtOption(value, "priv-key=")) {
@@ -201,7 +202,7 @@ std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::st
   static const std::map<std::string_view, std::string_view> advice = {
       {"key-file",
        "clients trust the host's certificate until it expires, unless you replace the CA; see "
-       "\"Replace the CA\" in docs/secure.md."},
+       "\"Replace the CA\" in docs/operate/security.md."},
       {"peer-key-file", kPeerKey},
       {"peer-client-key-file", kPeerKey},
       {"backup-url", kStorage},

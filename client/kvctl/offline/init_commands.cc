@@ -488,7 +488,7 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
   return text + fmt::format(
                     "\nThen update your copy of {}, because new backups need the new key.\n"
                     "If a host was stolen or attacked, continue with \"Retire a host\" in "
-                    "docs/secure.md.\n",
+                    "docs/operate/security.md.\n",
                     path(""));
 }
 

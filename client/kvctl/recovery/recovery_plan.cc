@@ -228,7 +228,8 @@ class RecoveryPlanner {
     Step(
         "if the errors of a disk stay, stop its member, and copy its readable files to a new disk. "
         "Start it there, and ask for a new plan. Keep the old disk");
-    if (disks_.empty()) Step("if no disk can be saved, restore a backup as docs/backups.md says");
+    if (disks_.empty())
+      Step("if no disk can be saved, restore a backup as docs/operate/backup.md says");
     return true;
   }
 
@@ -482,7 +483,7 @@ class RecoveryPlanner {
       AddRestore(*backup, best.cluster_id());
       Step(
           "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
-          "instead; docs/repair.md says how",
+          "instead; docs/operate/recovery.md says how",
           revision, best.name());
       return;
     }
@@ -604,7 +605,8 @@ class RecoveryPlanner {
           "without a snapshot: the unreadable keys, and all users, roles, leases and history";
       Step("stop all members, and move their data directories away");
       Step(
-          "if you have a snapshot that is new enough, restore it as docs/backups.md says, and stop "
+          "if you have a snapshot that is new enough, restore it as docs/operate/backup.md says, "
+          "and stop "
           "here");
       Step("otherwise start a new cluster; if the old one had users, create and enable them first");
       Step(
@@ -652,7 +654,8 @@ class RecoveryPlanner {
       if (FindAncestor(ancestors, backup.cluster_id()) != nullptr) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
-          "newest data, restore it with --cluster-id {0:x} as docs/backups.md says, and stop here",
+          "newest data, restore it with --cluster-id {0:x} as docs/operate/backup.md says, and "
+          "stop here",
           backup.cluster_id(), backup.log().revision());
     }
   }

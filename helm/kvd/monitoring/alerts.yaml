@@ -1,4 +1,4 @@
-# Prometheus alerts for one kvd cluster. docs/alerts.md explains them, and tests/system/monitoring tests them.
+# Prometheus alerts for one kvd cluster. docs/operate/troubleshooting.md explains them, and tests/system/monitoring tests them.
 #
 # Prometheus can load this file as it is. The chart replaces the job matcher and the page of the links, so
 # spell them alike in all rules.
@@ -15,7 +15,7 @@ groups:
           summary: No member of kvd answers.
           description: >-
             All members are down or wait for their cluster, or Prometheus cannot reach them.
-          runbook_url: docs/alerts.md#kvdclusterdown
+          runbook_url: docs/operate/troubleshooting.md#kvdclusterdown
 
       - alert: KvdNoLeader
         expr: |
@@ -26,7 +26,7 @@ groups:
           summary: kvd has no leader.
           description: >-
             No member knows a leader. Writes and linearizable reads fail.
-          runbook_url: docs/alerts.md#kvdnoleader
+          runbook_url: docs/operate/troubleshooting.md#kvdnoleader
 
       # The other members report this, because the target of a deleted pod vanishes.
       - alert: KvdMemberDown
@@ -40,7 +40,7 @@ groups:
             Member {{ $labels.Remote }}
             {{- with printf "last_over_time(etcd_server_id{server_id='%s'}[1d])" $labels.Remote | query }}
             ({{ . | first | label "instance" }}){{ end }} has no connection to any other member.
-          runbook_url: docs/alerts.md#kvdmemberdown
+          runbook_url: docs/operate/troubleshooting.md#kvdmemberdown
 
       # Waits longer than a rolling restart, in which one member after the other is down.
       - alert: KvdNoSpareVoter
@@ -53,7 +53,7 @@ groups:
           summary: kvd cannot lose another voter.
           description: >-
             Clients are served. If one more voter fails, the cluster loses its quorum.
-          runbook_url: docs/alerts.md#kvdnosparevoter
+          runbook_url: docs/operate/troubleshooting.md#kvdnosparevoter
 
       - alert: KvdMetricsMissing
         expr: |
@@ -65,7 +65,7 @@ groups:
           summary: Prometheus does not scrape all members of kvd.
           description: >-
             The metrics of {{ $value }} of the running members are missing.
-          runbook_url: docs/alerts.md#kvdmetricsmissing
+          runbook_url: docs/operate/troubleshooting.md#kvdmetricsmissing
 
       - alert: KvdAlarm
         expr: |
@@ -75,7 +75,7 @@ groups:
           summary: kvd has raised an alarm.
           description: >-
             All members refuse writes because of the alarm {{ $labels.type }}.
-          runbook_url: docs/alerts.md#kvdalarm
+          runbook_url: docs/operate/troubleshooting.md#kvdalarm
 
       # A forecast needs an hour of samples, because a new member grows fast.
       - alert: KvdQuotaFullSoon
@@ -96,7 +96,7 @@ groups:
           description: >-
             The data of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its limit.
             It is near the limit, or will reach it within four hours.
-          runbook_url: docs/alerts.md#kvdquotafullsoon
+          runbook_url: docs/operate/troubleshooting.md#kvdquotafullsoon
 
       # The metrics of each prefix would not do, because a cluster with users hides them.
       - alert: KvdPrefixNearQuota
@@ -107,7 +107,7 @@ groups:
           summary: A prefix in kvd is near its quota.
           description: >-
             A prefix uses {{ $value | humanizePercentage }} of its quota. `kvctl quota list` names it.
-          runbook_url: docs/alerts.md#kvdprefixnearquota
+          runbook_url: docs/operate/troubleshooting.md#kvdprefixnearquota
 
       # For kvd, a disk is full when less is free than kvd uses.
       - alert: KvdDiskFullSoon
@@ -124,7 +124,7 @@ groups:
           summary: A disk of kvd will soon be full.
           description: >-
             The disk of {{ $labels.instance }} is nearly full, or will be full within four hours.
-          runbook_url: docs/alerts.md#kvddiskfullsoon
+          runbook_url: docs/operate/troubleshooting.md#kvddiskfullsoon
 
       - alert: KvdDiskFull
         expr: |
@@ -135,7 +135,7 @@ groups:
           summary: A disk of kvd is full.
           description: >-
             {{ $labels.instance }} is short of space: only {{ $value | humanize1024 }}B of its disk are free.
-          runbook_url: docs/alerts.md#kvddiskfull
+          runbook_url: docs/operate/troubleshooting.md#kvddiskfull
 
       # Writes can also pause for a few seconds while RocksDB reclaims space.
       - alert: KvdDiskLimitExceeded
@@ -146,7 +146,7 @@ groups:
           summary: kvd rejects writes for lack of disk space.
           description: >-
             Too few voters have room for more data. Writes resume automatically once there is space.
-          runbook_url: docs/alerts.md#kvddisklimitexceeded
+          runbook_url: docs/operate/troubleshooting.md#kvddisklimitexceeded
 
       # The average, because a member near a limit is slow only most of the time.
       - alert: KvdSlowMember
@@ -157,7 +157,7 @@ groups:
           summary: A member of kvd is slow.
           description: >-
             {{ $labels.instance }} has a slow {{ $labels.cause }}.
-          runbook_url: docs/alerts.md#kvdslowmember
+          runbook_url: docs/operate/troubleshooting.md#kvdslowmember
 
       - alert: KvdSlowSync
         expr: |
@@ -168,7 +168,7 @@ groups:
           summary: A disk of kvd is slow.
           description: >-
             On {{ $labels.instance }}, 1% of the log syncs take more than {{ $value | humanizeDuration }}.
-          runbook_url: docs/alerts.md#kvdslowsync
+          runbook_url: docs/operate/troubleshooting.md#kvdslowsync
 
       - alert: KvdSlowApply
         expr: |
@@ -179,7 +179,7 @@ groups:
           summary: A member of kvd applies writes slowly.
           description: >-
             On {{ $labels.instance }}, 1% of the batches take more than {{ $value | humanizeDuration }}.
-          runbook_url: docs/alerts.md#kvdslowapply
+          runbook_url: docs/operate/troubleshooting.md#kvdslowapply
 
       - alert: KvdSlowRequests
         expr: |
@@ -194,7 +194,7 @@ groups:
           description: >-
             On {{ $labels.instance }}, 1% of the {{ $labels.grpc_method }} requests take more than
             {{ $value | humanizeDuration }}.
-          runbook_url: docs/alerts.md#kvdslowrequests
+          runbook_url: docs/operate/troubleshooting.md#kvdslowrequests
 
       - alert: KvdFailedRequests
         expr: |
@@ -211,7 +211,7 @@ groups:
           description: >-
             On {{ $labels.instance }}, {{ $value | humanizePercentage }} of the {{ $labels.grpc_method }}
             requests fail.
-          runbook_url: docs/alerts.md#kvdfailedrequests
+          runbook_url: docs/operate/troubleshooting.md#kvdfailedrequests
 
       # In a rolling restart, each voter may hand leadership over. A member also counts its first leader.
       - alert: KvdLeaderChanges
@@ -224,7 +224,7 @@ groups:
           summary: The leader of kvd changes often.
           description: >-
             The leader has changed about {{ $value | printf "%.0f" }} times in 15 minutes.
-          runbook_url: docs/alerts.md#kvdleaderchanges
+          runbook_url: docs/operate/troubleshooting.md#kvdleaderchanges
 
       - alert: KvdSlowPeer
         expr: |
@@ -236,7 +236,7 @@ groups:
           description: >-
             1% of the round trips from {{ $labels.instance }} to member {{ $labels.To }} take more than
             {{ $value | humanizeDuration }}.
-          runbook_url: docs/alerts.md#kvdslowpeer
+          runbook_url: docs/operate/troubleshooting.md#kvdslowpeer
 
       # Entries that the member has not acknowledged, or not applied. KvdMemberDown covers a member that is down.
       - alert: KvdFollowerBehind
@@ -257,7 +257,7 @@ groups:
             Member {{ $labels.member }}
             {{- with printf "last_over_time(etcd_server_id{server_id='%s'}[1d])" $labels.member | query }}
             ({{ . | first | label "instance" }}){{ end }} is {{ $value | humanize }} log entries behind.
-          runbook_url: docs/alerts.md#kvdfollowerbehind
+          runbook_url: docs/operate/troubleshooting.md#kvdfollowerbehind
 
       - alert: KvdClockSkew
         expr: |
@@ -268,7 +268,7 @@ groups:
           summary: The clock of a kvd member is out of sync.
           description: >-
             The clock of {{ $labels.instance }} differs from the cluster time by {{ $value | humanizeDuration }}.
-          runbook_url: docs/alerts.md#kvdclockskew
+          runbook_url: docs/operate/troubleshooting.md#kvdclockskew
 
       - alert: KvdCertificateExpiresSoon
         expr: |
@@ -280,7 +280,7 @@ groups:
           description: >-
             The certificate of the {{ $labels.port }} port of {{ $labels.instance }} has
             {{ $value | printf "%.1f" }} days left.
-          runbook_url: docs/alerts.md#kvdcertificateexpiressoon
+          runbook_url: docs/operate/troubleshooting.md#kvdcertificateexpiressoon
 
       - alert: KvdCertificateExpiresToday
         expr: |
@@ -291,7 +291,7 @@ groups:
           description: >-
             The certificate of the {{ $labels.port }} port of {{ $labels.instance }} expires within 24 hours,
             or has expired.
-          runbook_url: docs/alerts.md#kvdcertificateexpirestoday
+          runbook_url: docs/operate/troubleshooting.md#kvdcertificateexpirestoday
 
       - alert: KvdAuditLinesLost
         expr: |
@@ -301,7 +301,7 @@ groups:
           summary: The audit log of kvd is incomplete.
           description: >-
             {{ $labels.instance }} has lost about {{ $value | printf "%.0f" }} audit lines in 15 minutes.
-          runbook_url: docs/alerts.md#kvdauditlineslost
+          runbook_url: docs/operate/troubleshooting.md#kvdauditlineslost
 
       - alert: KvdDiskDamaged
         expr: |
@@ -312,7 +312,7 @@ groups:
           summary: A member of kvd has a damaged disk.
           description: >-
             {{ $labels.instance }} has found damage, and has not repaired it within five minutes.
-          runbook_url: docs/alerts.md#kvddiskdamaged
+          runbook_url: docs/operate/troubleshooting.md#kvddiskdamaged
 
       - alert: KvdDiskRepaired
         expr: |
@@ -322,7 +322,7 @@ groups:
           summary: A member of kvd has repaired its disk.
           description: >-
             {{ $labels.instance }} replaced damaged files {{ $value | humanizeDuration }} ago. Its hardware may be failing.
-          runbook_url: docs/alerts.md#kvddiskrepaired
+          runbook_url: docs/operate/troubleshooting.md#kvddiskrepaired
 
       # Only the members that know the newest backup count, because another one may be cut off from the store.
       - alert: KvdBackupBehind
@@ -338,7 +338,7 @@ groups:
           summary: The backup of kvd is behind.
           description: >-
             The writes of the last {{ $value | humanizeDuration }} are not in the backup.
-          runbook_url: docs/alerts.md#kvdbackupbehind
+          runbook_url: docs/operate/troubleshooting.md#kvdbackupbehind
 
       - alert: KvdBackupMissing
         expr: |
@@ -350,7 +350,7 @@ groups:
           summary: kvd has no backup.
           description: >-
             Continuous backup is on, but no member knows a backup that can be restored.
-          runbook_url: docs/alerts.md#kvdbackupmissing
+          runbook_url: docs/operate/troubleshooting.md#kvdbackupmissing
 
       - alert: KvdBackupNotVerified
         expr: |
@@ -363,7 +363,7 @@ groups:
           summary: The backup of kvd is not verified.
           description: >-
             The backup has never passed a verification, or not within twice --backup-verify-interval.
-          runbook_url: docs/alerts.md#kvdbackupnotverified
+          runbook_url: docs/operate/troubleshooting.md#kvdbackupnotverified
 
       - alert: KvdBackupHasHole
         expr: max by (job, namespace) (kvd_backup_has_gap{job="kvd"}) > 0
@@ -373,7 +373,7 @@ groups:
           summary: The backup of kvd has a hole.
           description: >-
             Some states cannot be restored, although their retention has not ended.
-          runbook_url: docs/alerts.md#kvdbackuphashole
+          runbook_url: docs/operate/troubleshooting.md#kvdbackuphashole
 
       - alert: KvdBackupForked
         expr: >-
@@ -385,4 +385,4 @@ groups:
           summary: The backup of kvd has forked.
           description: >-
             Another cluster or a copy of this one has uploaded a different history to the same URL.
-          runbook_url: docs/alerts.md#kvdbackupforked
+          runbook_url: docs/operate/troubleshooting.md#kvdbackupforked

@@ -42,7 +42,7 @@ terminationGracePeriodSeconds: {default: 180, advice: the chart now computes it 
 {{- define "kvd.validateRemoved" -}}
 {{- /* This one gets no --set advice, because clearing it would move the objects and so start an empty cluster. */ -}}
 {{- with .Values.namespaceOverride }}{{ if ne . $.Release.Namespace -}}
-  {{- fail (printf "namespaceOverride=%s: this value was removed. For a new cluster, install the chart with --namespace=%s. For an existing one, don't just delete the value; move the release as described in docs/upgrade.md#a-release-with-namespaceoverride" . .) -}}
+  {{- fail (printf "namespaceOverride=%s: this value was removed. For a new cluster, install the chart with --namespace=%s. For an existing one, don't just delete the value; move the release as described in docs/operate/upgrade.md#a-release-with-namespaceoverride" . .) -}}
 {{- end }}{{ end -}}
 
 {{- /* For a subchart, the base path is like parent/charts/kvd/templates. */ -}}

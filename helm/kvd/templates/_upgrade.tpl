@@ -28,7 +28,7 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
   {{- /* Chart 0.3.0 recorded namespaceOverride in this Secret. Without the value, Helm would delete that cluster. */ -}}
   {{- $record := printf "%s-%s-namespace" .Release.Name .Chart.Name | lower | replace "_" "-" -}}
   {{- with dig "data" "namespace" "" (lookup "v1" "Secret" .Release.Namespace $record) | b64dec -}}
-    {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in docs/upgrade.md#a-release-with-namespaceoverride" .) -}}
+    {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in docs/operate/upgrade.md#a-release-with-namespaceoverride" .) -}}
   {{- end -}}
 {{- end -}}
 {{- range append $podSpecs (dig "spec" "template" "spec" dict $installed) | compact -}}

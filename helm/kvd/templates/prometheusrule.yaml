@@ -5,7 +5,7 @@
 {{- $rules := (first (fromYaml $text).groups).rules }}
 {{- range $settings.disabled }}
 {{- if not (contains (printf "alert: %s\n" .) $text) }}
-{{- fail (printf "metrics.prometheusRule.disabled: there is no alert %s; docs/alerts.md lists them" .) }}
+{{- fail (printf "metrics.prometheusRule.disabled: there is no alert %s; docs/operate/troubleshooting.md lists them" .) }}
 {{- end }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
@@ -18,7 +18,7 @@ spec:
       rules:
         {{- range $rules }}
         {{- if not (has .alert $settings.disabled) }}
-        {{- $_ := set .annotations "runbook_url" (replace "docs/alerts.md" $settings.runbookUrl .annotations.runbook_url) }}
+        {{- $_ := set .annotations "runbook_url" (replace "docs/operate/troubleshooting.md" $settings.runbookUrl .annotations.runbook_url) }}
         {{- $_ := mergeOverwrite .labels $settings.alertLabels }}
         {{- list . | toYaml | nindent 8 }}
         {{- end }}

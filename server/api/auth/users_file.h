@@ -1,4 +1,4 @@
-// Reads --auth-users-file and the password files that it refers to (see docs/secure.md).
+// Reads --auth-users-file and the password files that it refers to (see docs/operate/security.md).
 #pragma once
 
 #include <map>

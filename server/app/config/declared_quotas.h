@@ -1,4 +1,4 @@
-// Parses the setting `quotas`: a YAML map from prefixes to their limits (docs/quotas.md).
+// Parses the setting `quotas`: a YAML map from prefixes to their limits (docs/reference/quotas.md).
 #pragma once
 
 #include <string_view>

@@ -24,7 +24,7 @@ import (
 
 const kB, MB = 1000, 1_000_000
 
-// The following tables have the programs that come near a limit of docs/limits.md or of server/net/http.
+// The following tables have the programs that come near a limit of docs/reference/limits.md or of server/net/http.
 
 var oneRequest = []program{
 	{"large-put", "a put of 1.5 MB", one, single(0, 1, put(1500*kB))},

@@ -437,7 +437,7 @@ def s3_server():
 
 
 def restore_as_the_page_says(release, url, lost):
-    text = blocks("docs/kubernetes-repair.md", "From the continuous backup")[0]
+    text = blocks("docs/operate/kubernetes-recovery.md", "From the continuous backup")[0]
     *restart, forget = text.replace("s3://bucket/kvd", url).replace("1f2e3d4c5b6a7988", lost).splitlines()
     release.shell("\n".join(restart))
     await_condition("forget", lambda: (result := release.shell(forget, check=False)).returncode == 0 or result.stderr)

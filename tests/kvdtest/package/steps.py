@@ -1,4 +1,4 @@
-"""Steps of docs/install.md that several tests take."""
+"""Steps of docs/operate/install.md that several tests take."""
 
 import json
 
@@ -6,7 +6,7 @@ from kvdtest.package.machines import DEB, HOSTS
 from kvdtest.printed import blocks
 
 
-def commands(heading, page="docs/install.md"):
+def commands(heading, page="docs/operate/install.md"):
     """The code blocks of a section, for the architecture of this machine."""
     architecture = DEB.stem.split("_")[-1]
     return [block.replace("amd64", architecture) for block in blocks(page, heading)]

@@ -1,4 +1,4 @@
-"""Follows docs/move-bitnami.md with kvd's chart. The charts of Bitnami and of the applications are not available here."""
+"""Follows docs/migrate/bitnami.md with kvd's chart. The charts of Bitnami and of the applications are not available here."""
 
 import os
 import re
@@ -17,7 +17,7 @@ from kvdtest.stores import PASSWORD, run, single
 
 pytestmark = pytest.mark.needs("helm")
 
-PAGE = "docs/move-bitnami.md"
+PAGE = "docs/migrate/bitnami.md"
 # Stands in for `kubectl -n NAMESPACE VERB`. The Secret appears where the chart mounts it.
 KUBECTL = f"""
 kubectl() {{
@@ -44,7 +44,7 @@ def test_the_chart_has_each_value_of_the_table():
     defaults = yaml.safe_load((CHART / "values.yaml").read_text())
     for name in names:
         if name.startswith("config."):
-            assert f"`--{name.removeprefix('config.')}`" in (ROOT / "docs/flags.md").read_text()
+            assert f"`--{name.removeprefix('config.')}`" in (ROOT / "docs/reference/flags.md").read_text()
             continue
         values = defaults
         for part in name.split("."):

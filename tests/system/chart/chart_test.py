@@ -246,13 +246,19 @@ def test_removing_the_last_user_deletes_it_but_removing_the_login_does_not():
 
 def test_the_quickstart_shows_the_files_of_its_example():
     files = [ROOT / "client/examples/kubernetes" / name for name in ("kvd-values.yaml", "greeter.py")]
-    assert blocks("docs/quickstart.md", "How it works") == [file.read_text() for file in files]
+    assert blocks("docs/getting-started/kubernetes.md", "How it works") == [file.read_text() for file in files]
     render(files=files[:1])
 
 
 def test_the_chart_accepts_the_values_of_the_pages(folder):
-    pages = [blocks("docs/connecting.md", h)[0] for h in ("Users", "A ServiceAccount", "A LoadBalancer or a NodePort")]
-    pages += [blocks("docs/alerts.md", "Set up")[0], blocks("docs/kubernetes-backups.md", "Back up on Kubernetes")[1]]
+    pages = [
+        blocks("docs/operate/kubernetes-security.md", h)[0]
+        for h in ("Users", "A ServiceAccount", "A LoadBalancer or a NodePort")
+    ]
+    pages += [
+        blocks("docs/operate/troubleshooting.md", "Set up")[0],
+        blocks("docs/operate/kubernetes-backups.md", "Back up on Kubernetes")[1],
+    ]
     for values in pages:
         (folder / "values.yaml").write_text(values)
         assert render(SECURED, files=[folder / "values.yaml"]) != render(SECURED)
@@ -260,7 +266,7 @@ def test_the_chart_accepts_the_values_of_the_pages(folder):
 
 def test_the_chart_accepts_each_restore_command():
     for heading in "From the continuous backup", "From a file on your machine", "From a claim":
-        command = blocks("docs/kubernetes-repair.md", heading)[0].replace("\\\n", "")
+        command = blocks("docs/operate/kubernetes-recovery.md", heading)[0].replace("\\\n", "")
         assert "restore-from" in settings_of(render(extra=shlex.split(re.search(r"values.yaml (.*)", command)[1])))
 
 
@@ -826,7 +832,7 @@ def test_sizes_in_config_accept_units():
 
 
 def test_the_value_for_openshift_leaves_no_fixed_id(folder):
-    (folder / "values.yaml").write_text(blocks("docs/kubernetes.md", "OpenShift")[0])
+    (folder / "values.yaml").write_text(blocks("docs/operate/kubernetes.md", "OpenShift")[0])
     objects = render(SECURED, files=[folder / "values.yaml"])
     for pod in pod_of(objects), helm_test_pod(objects):
         assert not re.search(r"\b(runAsUser|runAsGroup|fsGroup):", yaml.dump(pod))

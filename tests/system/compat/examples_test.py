@@ -88,7 +88,7 @@ def test_the_tutorial_runs_as_printed(folder, new_cluster, language):
         download(["go", "mod", "download"], SOURCE / "go", "the modules of go.mod")
     for name in "client", "proto":
         (folder / name).symlink_to(ROOT / name)
-    (commands,), (output,) = blocks("docs/tutorial.md", language), blocks("docs/tutorial.md", "Output")
+    (commands,), (output,) = blocks("docs/develop/tutorial.md", language), blocks("docs/develop/tutorial.md", "Output")
     cluster = new_cluster(1).start()
     environment["KVD_ENDPOINT"] = cluster.members[0].endpoint
 

@@ -1,4 +1,4 @@
-"""Runs the programs of docs/recipes.md. The three languages work together in each test.
+"""Runs the programs of docs/develop/recipes.md. The three languages work together in each test.
 
 Most tests use TLS, a client certificate, and a user who may only use /app/.
 """
@@ -38,7 +38,9 @@ def commands():
         python = python_with_grpc()
         shutil.copytree(SOURCE / "python", f"{folder}/build/recipes")
         os.symlink(ROOT / "proto", f"{folder}/proto")
-        (generate,) = (line for line in "".join(blocks("docs/recipes.md", "Run them")).split("\n") if "protoc" in line)
+        (generate,) = (
+            line for line in "".join(blocks("docs/develop/recipes.md", "Run them")).split("\n") if "protoc" in line
+        )
         subprocess.run(generate, shell=True, cwd=folder, env={"PATH": os.path.dirname(python)}, check=True)
         yield {
             "cpp": [f"{BIN}/recipe_{{}}"],

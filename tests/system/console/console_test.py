@@ -570,7 +570,7 @@ def test_a_page_watches_over_websocket_only_if_its_origin_is_allowed(browser, ne
     member, allowed = cluster.members[0], f"http://127.0.0.1:{site.server_port}"
     cluster.flags.append(f"--cors={allowed}")
     root = users.Client(cluster.start().members[0]).enable()
-    example = blocks("docs/api.md", "WebSocket")[0].replace("localhost:2379", member.endpoint)
+    example = blocks("docs/reference/api.md", "WebSocket")[0].replace("localhost:2379", member.endpoint)
 
     def run_at(url):
         browser.get(url)

@@ -1,4 +1,4 @@
-"""Makes docs/console.png: the console of a real cluster of three members under load.
+"""Makes docs/images/console.png: the console of a real cluster of three members under load.
 
 Run: PYTHONPATH=tests python3 tests/system/console/pictures.py
 Install fonts-inter first, to get the same font.
@@ -194,7 +194,7 @@ def main():
             page.open(members[0])
             page.see(".verdict.good")
             page.resize(WIDE, page.evaluate("document.getElementById('events').offsetTop") - 1)
-            page.save_screenshot(str(ROOT / "docs/console.png"))
+            page.save_screenshot(str(ROOT / "docs/images/console.png"))
             if options.all:
                 save_all(page, options.all, views(page, members[0]))
         if options.all:

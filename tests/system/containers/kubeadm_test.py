@@ -1,4 +1,4 @@
-"""kubeadm manages clusters whose store is kvd. The commands are those of docs/move-kubernetes.md."""
+"""kubeadm manages clusters whose store is kvd. The commands are those of docs/migrate/kubernetes-control-plane.md."""
 
 import json
 import re
@@ -18,7 +18,9 @@ pytestmark = MARKERS
 
 
 def page(heading):
-    return [re.sub(r"node(\d)", r"host\1", block) for block in commands(heading, "docs/move-kubernetes.md")]
+    return [
+        re.sub(r"node(\d)", r"host\1", block) for block in commands(heading, "docs/migrate/kubernetes-control-plane.md")
+    ]
 
 
 def image_settings():

@@ -1,4 +1,4 @@
-"""Generates docs/chart-values.md from the chart's values.yaml, and fails if the file differs.
+"""Generates docs/reference/chart-values.md from the chart's values.yaml, and fails if the file differs.
 
 KVD_REWRITE=1 rewrites the file.
 """
@@ -17,8 +17,8 @@ INTRODUCTION = """\
 
 <!-- Generated. Change helm/kvd/values.yaml, and run: KVD_REWRITE=1 pytest tests/system/docs/chart_values_test.py -->
 
-These are the settings of the [Helm chart](../helm/kvd/README.md). Put the ones that you change into
-[a values file](kubernetes.md#change-a-value); any other [kvd flag](flags.md) goes under `config`.
+These are the settings of the [Helm chart](../../helm/kvd/README.md). Put the ones that you change into
+[a values file](../operate/kubernetes.md#change-a-value); any other [kvd flag](flags.md) goes under `config`.
 `<name>` stands for the name of the chart's objects, which is `kvd` for a release named `kvd`.
 """
 TABLE = "\n{}\n\n| value | default | meaning |\n|---|---|---|\n"
@@ -54,4 +54,4 @@ def rows_of(mapping, prefix=""):
 @pytest.mark.core
 def test_the_page_is_up_to_date():
     page = INTRODUCTION + "".join(rows_of(yaml.compose(VALUES)))
-    assert_generated("docs/chart-values.md", page)
+    assert_generated("docs/reference/chart-values.md", page)

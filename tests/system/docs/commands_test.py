@@ -1,4 +1,4 @@
-"""Runs the commands of the first pages as they are printed: README.md, docs/start.md, docs/concepts.md and docs/secure.md.
+"""Runs the commands of the first pages as they are printed: README.md, docs/getting-started/local-cluster.md, docs/develop/concepts.md and docs/operate/security.md.
 
 The pages name fixed ports. So each test has a shell with its own network, whose processes all end with it.
 `./dev up` is the real one, but it finds the programs of KVD_BIN already built.
@@ -90,7 +90,7 @@ def test_first_steps(shell):
     shell.enter_checkout()
     for name, value in TOLERATE_SLOW_MEMBERS.items():  # The page has `kvctl status`.
         shell.succeed(f"export {name}={value}")
-    steps = transcript("docs/start.md", "First steps")
+    steps = transcript("docs/getting-started/local-cluster.md", "First steps")
     assert len(steps) > 10
     for command, printed in steps:
         output = "".join(f"{line}\n" for line in shell.succeed(command).splitlines())  # curl ends no line.
@@ -99,7 +99,7 @@ def test_first_steps(shell):
 
 def test_secure_a_cluster(shell):
     shell.succeed(f"PATH={BIN}:$PATH")
-    start, write_as_root, add_a_user = blocks("docs/secure.md", "An example")
+    start, write_as_root, add_a_user = blocks("docs/operate/security.md", "An example")
     shell.succeed(start)
     await_condition("the first write of root", lambda: shell.enter(write_as_root)[1])
     shell.succeed(add_a_user)
@@ -113,7 +113,7 @@ def test_secure_a_cluster(shell):
 def test_concepts(shell):
     shell.succeed(f"PATH={BIN}:$PATH; kvd &>log &")
     await_condition("the member", lambda: shell.enter("kvctl endpoint health")[1])
-    steps = transcript("docs/concepts.md", "Concepts")
+    steps = transcript("docs/develop/concepts.md", "Concepts")
     assert len(steps) > 10
     for command, printed in steps:
         if command.startswith("kvctl watch"):  # It never ends.

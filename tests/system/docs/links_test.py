@@ -50,7 +50,7 @@ def test_each_page_that_a_message_or_a_comment_names_exists():
     broken = [
         f"{source.relative_to(ROOT)}: {path}#{anchor}"
         for source in files(".cc", ".h", ".js", ".json", ".md", ".py", ".tpl", ".txt", ".yaml")
-        for path, anchor in re.findall(r"(?<![\w/])(docs/[\w-]+\.md)#?([\w-]*)", source.read_text(errors="replace"))
+        for path, anchor in re.findall(r"(?<![\w/])(docs/[\w/-]+\.md)#?([\w-]*)", source.read_text(errors="replace"))
         if not exists(ROOT / path, anchor)
     ]
     assert broken == []
@@ -58,7 +58,7 @@ def test_each_page_that_a_message_or_a_comment_names_exists():
 
 def test_the_index_lists_each_page_of_its_folder():
     index = ROOT / "docs/README.md"
-    assert set(index.parent.glob("*.md")) - {file for file, _ in links_of(index)} == {index}
+    assert set(index.parent.rglob("*.md")) - {file for file, _ in links_of(index)} == {index}
 
 
 def test_links_lead_from_the_index_to_every_page():

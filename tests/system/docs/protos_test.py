@@ -1,4 +1,4 @@
-"""Checks the public protos with buf, and generates docs/api-reference.md from their comments.
+"""Checks the public protos with buf, and generates docs/reference/kvd-v1.md from their comments.
 
 KVD_REWRITE=1 rewrites the page.
 """
@@ -20,7 +20,7 @@ INTRODUCTION = """\
 <!-- Generated. Change proto/kvd/v1, and run: KVD_REWRITE=1 pytest tests/system/docs/protos_test.py -->
 
 kvd serves these gRPC services on its client port: [KV](#kv), [Quotas](#quotas), [Admin](#admin) and [Browse](#browse).
-Applications need only KV, which the [tutorial](tutorial.md) introduces.
+Applications need only KV, which the [tutorial](../develop/tutorial.md) introduces.
 """
 METHOD_COMMENT = re.compile(r".+\n\nErrors:( Only the common ones\.|(\n- [A-Z_]+: [^\n]+)+)\n\nRetry: .+", re.S)
 
@@ -87,7 +87,7 @@ class File:
 def prose(comment):
     text = re.sub(r"(?m)^(Errors|Retry):", r"**\1:**", comment)
     text = re.sub(r"(?m)^- ([A-Z_]+)", r"- `\1`", text)
-    text = re.sub(r"docs/([\w-]+\.md)", r"[\1](\1)", text)
+    text = re.sub(r"docs/([\w/-]+\.md)", r"[\1](../\1)", text)
     return re.sub(r"(?m)^(?!- )(.+)\n- ", r"\1\n\n- ", text)
 
 
@@ -114,7 +114,7 @@ def test_the_reference_is_up_to_date_and_has_the_errors_and_retry_note_of_each_m
     names = "kv", "quota", "admin", "browse"
     assert set(names) == {file.stem for file in PROTO.glob("kvd/v1/*.proto")}
     parts = [part for name in names for part in File(name, folder).markdown() if part]
-    assert_generated("docs/api-reference.md", INTRODUCTION + "".join(f"\n{part}\n" for part in parts))
+    assert_generated("docs/reference/kvd-v1.md", INTRODUCTION + "".join(f"\n{part}\n" for part in parts))
 
 
 @pytest.mark.core

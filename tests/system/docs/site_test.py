@@ -59,16 +59,16 @@ def test_tabs_search_and_reference_need_no_other_host(folder, stack):
         script = "return [...document.querySelectorAll(arguments[0])].map(each => each.innerText).join()"
         await_condition(f"{text!r} in {selector}", lambda: text in browser.execute_script(script, selector))
 
-    browser.get(f"{site}/docs/recipes.html")
+    browser.get(f"{site}/docs/develop/recipes.html")
     await_text("article", "#include <kvd/")
     browser.find_element("xpath", "//label[.='Go']").click()
     await_text("article", "package main")
 
-    browser.get(f"{site}/docs/upgrade.html?q=Consul")
+    browser.get(f"{site}/docs/operate/upgrade.html?q=Consul")
     await_text("ol li pre", "apt install")  # The command of a numbered step.
     await_text(".md-search-result", "Take Consul")
     for word in "Quickstart", "GitOps", "mTLS", "LoadBalancer":
-        browser.get(f"{site}/docs/upgrade.html?q={word.lower()}")
+        browser.get(f"{site}/docs/operate/upgrade.html?q={word.lower()}")
         await_text(".md-search-result :is(h1, h2)", word)
 
     browser.get(f"{site}/reference/index.html")

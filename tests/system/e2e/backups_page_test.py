@@ -1,4 +1,4 @@
-"""Tries the promises of docs/backups.md that the other tests of backups and the simulation leave out."""
+"""Tries the promises of docs/operate/backup.md that the other tests of backups and the simulation leave out."""
 
 import contextlib
 import os
@@ -63,15 +63,18 @@ def site(stack):
 
 
 def test_the_printed_commands(site):
-    make_key, _, line, verify = blocks("docs/backups.md", "Turn on the continuous backup")
+    make_key, _, line, verify = blocks("docs/operate/backup.md", "Turn on the continuous backup")
     assert [site.shell(make_key), site.shell(make_key)] == [0, 1]  # It never overwrites a key.
     site.restart(*flags(site.url, site.folder / "backup.key"))
     write(site.cluster, "put", "k", "v")
     assert site.shell(verify.replace("s3://bucket/prefix", site.url)) == 0
     site.await_status(re.sub(r"\d+", r"\\d+", re.escape(line.strip())))
-    assert site.shell(*blocks("docs/backups.md", "Save one file")) == 0
+    assert site.shell(*blocks("docs/operate/backup.md", "Save one file")) == 0
     with single() as other:
-        assert site.shell(blocks("docs/backups.md", "Copy keys")[0].replace("other:2379", other.start().endpoints)) == 0
+        assert (
+            site.shell(blocks("docs/operate/backup.md", "Copy keys")[0].replace("other:2379", other.start().endpoints))
+            == 0
+        )
         assert other.kvctl("get", "k").stdout == "v"
 
 

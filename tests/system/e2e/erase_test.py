@@ -65,7 +65,7 @@ def test_no_file_has_an_erased_value(cluster):
     assert "run `kvctl compaction` first" in cluster.kvctl("erase", check=False).stderr
 
     with write_new_keys(cluster) as load:
-        script = blocks("docs/secure.md", "Erase a value")[0].replace("/app/password", "--prefix secret/")
+        script = blocks("docs/operate/security.md", "Erase a value")[0].replace("/app/password", "--prefix secret/")
         variables = {"PATH": f"{BIN}:{os.environ['PATH']}", "KVCTL_ENDPOINTS": cluster.members[0].endpoint}
         assert subprocess.check_output(["sh", "-ec", script], env=os.environ | variables).count(b"has erased") == 3
         assert not files_with(markers, *disks)

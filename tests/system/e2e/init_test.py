@@ -119,9 +119,9 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
     run(f"kvctl init {address} {IN_PLACE}")
     host = Host(new_cluster(0), address)
     await_voters(1)
-    issue, settings = blocks("docs/secure.md", "Client certificates")
+    issue, settings = blocks("docs/operate/security.md", "Client certificates")
     run(issue + f"cp -r kvd-cluster/clients/root old; cp {host.files}/server.crt old")
-    run(blocks("docs/secure.md", "Replace the CA")[0] + "kvctl put k v; kvctl cert renew")
+    run(blocks("docs/operate/security.md", "Replace the CA")[0] + "kvctl put k v; kvctl cert renew")
     host.stop()
     run(f"cp new-ca.crt {host.files}/ca.crt; echo '{settings.replace('/etc/kvd/', '')}' >> {host.files}/kvd.yaml")
     host.start()
@@ -148,9 +148,9 @@ def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
     run(f"kvctl init {address} {IN_PLACE}")
     host = Host(new_cluster(0), address)
     await_voters(1)
-    issue, settings = blocks("docs/secure.md", "Client certificates")
+    issue, settings = blocks("docs/operate/security.md", "Client certificates")
     run(issue + "cp -r kvd-cluster/clients older; kvctl cert renew; cp -r kvd-cluster/clients newer")
-    revoke, setting = blocks("docs/secure.md", "Revoke a certificate")
+    revoke, setting = blocks("docs/operate/security.md", "Revoke a certificate")
     assert setting in run(revoke)
     assert "verify OK" in run("openssl crl -noout -in kvd-cluster/ca.crl -CAfile kvd-cluster/ca.crt")
     host.stop()
@@ -163,7 +163,9 @@ def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
     for copy in "older/cart", "newer/cart", "older/root", "newer/root":
         await_condition(f"the refusal of {copy}", lambda: "was revoked" in get_with(copy))
     assert "cart" not in run("kvctl cert renew")
-    assert "stays valid" in run(blocks("docs/secure.md", "Replace the CA")[0] + "kvctl cert revoke root", False)
+    assert "stays valid" in run(
+        blocks("docs/operate/security.md", "Replace the CA")[0] + "kvctl cert revoke root", False
+    )
 
 
 @pytest.mark.parametrize("hosts_had", ["a hash", "the password"])  # The password file may hold either.
@@ -366,7 +368,7 @@ def test_a_host_that_waits_for_the_others_checks_the_password_against_its_hash(n
 @pytest.mark.parametrize("umask", ["000", "077"])
 def test_the_files_fit_the_package_and_only_the_operator_has_the_key_of_the_ca(umask):
     printed = run(f"umask {umask}; kvctl init Host1,10.0.0.2 fd00::3")
-    for command in blocks("docs/install.md", "Three machines")[0].splitlines()[2:4]:
+    for command in blocks("docs/operate/install.md", "Three machines")[0].splitlines()[2:4]:
         assert command.replace("$host", "host1") in printed
     host = FOLDER / "hosts/fd00::3"
     assert {path.name: path.stat().st_mode & 0o777 for path in (FOLDER, FOLDER / "ca.key", host, *host.iterdir())} == {
@@ -435,7 +437,7 @@ def test_a_refused_command_changes_no_file():
 
 
 def test_a_running_cluster_gets_only_certificates_and_none_outlives_the_ca():
-    run(blocks("docs/secure.md", "A cluster that already runs")[0])
+    run(blocks("docs/operate/security.md", "A cluster that already runs")[0])
     host, before = FOLDER / "hosts/host2", files()
     assert sorted(os.listdir(host)) == ["ca.crt", "server.crt", "server.key"]
     assert "expires with the CA" in run("kvctl cert renew host2 --days 4000")

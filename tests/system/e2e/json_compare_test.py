@@ -78,7 +78,7 @@ def keys():
 
 
 def invalid_requests():
-    """Without the mistakes that only kvd tolerates; docs/differences.md lists them."""
+    """Without the mistakes that only kvd tolerates; docs/migrate/differences.md lists them."""
     for body in (
         "{",
         "}",

@@ -737,7 +737,7 @@ def test_contexts(cli, new_cluster):
 @pytest.mark.usefixtures("tolerate_slow_members")  # The page has `kvctl status`.
 def test_the_commands_of_the_page_run_as_printed(cli, new_cluster):
     cluster = new_cluster(1).start()
-    steps = transcript("docs/kvctl.md", "kvctl")
+    steps = transcript("docs/develop/kvctl.md", "kvctl")
     assert len(steps) > 10
     for command, output in steps:
         terminal = cli.terminal("bash", "-c", command.replace("127.0.0.1:2379", cluster.endpoints))

@@ -145,7 +145,7 @@ def test_the_advice_of_check_cluster_ends_when_it_is_followed(new_cluster, folde
     backup("verify", url, f"--key-file={key}", f"--scratch-dir={folder}")
     await_condition("no advice on settings", lambda: set(advice(cluster)) == {"voters"})
 
-    rows = re.findall(r"(?m)^\| `([a-z][a-z-]+)` \|", (ROOT / "docs/production.md").read_text())
+    rows = re.findall(r"(?m)^\| `([a-z][a-z-]+)` \|", (ROOT / "docs/operate/production.md").read_text())
     assert set(rows) == {*first, *second, "machines", "problems"}
 
 

@@ -1,4 +1,4 @@
-"""Causes the faults of docs/repair.md, and repairs them with the commands that the page and kvd print.
+"""Causes the faults of docs/operate/recovery.md, and repairs them with the commands that the page and kvd print.
 
 The tests with a small disk need root.
 """
@@ -19,7 +19,7 @@ from kvdtest.members import identity, joiners, voters
 from kvdtest.printed import blocks
 from kvdtest.space import NO_SPACE, fill
 
-PAGE = "docs/repair.md"
+PAGE = "docs/operate/recovery.md"
 
 
 def writable(cluster, **options):

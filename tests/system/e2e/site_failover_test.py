@@ -1,4 +1,4 @@
-"""Follows docs/site-failover.md with an 80 ms round trip between the sites. Only the cluster ID and the name of the
+"""Follows docs/operate/site-failover.md with an 80 ms round trip between the sites. Only the cluster ID and the name of the
 chosen host differ from the printed commands. With -s, the tests print the times that the page quotes."""
 
 import base64
@@ -16,7 +16,7 @@ from kvdtest.printed import blocks
 from kvdtest.prometheus import Prometheus
 from kvdtest.sites import EAST, WEST, Sites
 
-PAGE = "docs/site-failover.md"
+PAGE = "docs/operate/site-failover.md"
 pytestmark = [
     pytest.mark.long,
     pytest.mark.sites,

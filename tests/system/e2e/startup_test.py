@@ -1,4 +1,4 @@
-"""Tests what a start does with unusual directories and settings (docs/startup.md)."""
+"""Tests what a start does with unusual directories and settings (docs/operate/startup.md)."""
 
 import json
 import re

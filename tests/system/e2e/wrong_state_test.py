@@ -77,7 +77,7 @@ def test_a_state_and_its_copy_do_not_outvote_the_right_member(new_cluster):
     assert "counts as damaged" not in right.log()
     await_condition("the alarm", lambda: "CORRUPT" in cluster.kvctl("alarm", "list").stdout)
     assert [value_at(member) for member in cluster.members] == ["evil", "evil", "good"]
-    # These are the steps of docs/repair.md for an operator who knows the right member.
+    # These are the steps of docs/operate/recovery.md for an operator who knows the right member.
     for member in source, copy:
         copy_leader_to(member)
     await_condition("the right value", lambda: {value_at(member) for member in cluster.members} == {"good"})

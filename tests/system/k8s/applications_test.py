@@ -19,7 +19,7 @@ from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
 
-QUICKSTART, CONNECTING = "docs/quickstart.md", "docs/connecting.md"
+QUICKSTART, CONNECTING = "docs/getting-started/kubernetes.md", "docs/operate/kubernetes-security.md"
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def test_a_subchart_gives_its_parent_a_login(release, folder, report):
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "kvd-login"}, "stringData": {"password": "p"}}
     (folder / "Chart.yaml").write_text(yaml.dump(parent))
     (folder / "templates/secret.yaml").write_text(yaml.dump(secret))
-    (folder / "values.yaml").write_text(blocks("docs/gitops.md", "As a subchart")[0])
+    (folder / "values.yaml").write_text(blocks("docs/operate/gitops.md", "As a subchart")[0])
     values = json.loads(release.values({}))
     release.install(chart=folder, kvd=values)
 

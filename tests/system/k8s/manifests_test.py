@@ -96,7 +96,7 @@ def test_manifests_on_top_of(apply, baseline, options, release, report, variant,
     release.k("delete", "pod", "kvd-0")
     release.ready(count)
 
-    apply_chart(release, CHART, options.image, CHART / file)  # The advice of docs/upgrade.md.
+    apply_chart(release, CHART, options.image, CHART / file)  # The advice of docs/operate/upgrade.md.
     release.await_updated(count)
     put_in(release, "kvd-0", "new")
     if variant == "production":

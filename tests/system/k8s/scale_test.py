@@ -50,7 +50,7 @@ def test_standbys_come_and_go(release, report):
     release.install()
     cluster = release.cluster_id()
     with release.load() as load:
-        release.change(blocks("docs/kubernetes.md", "Standbys")[0])
+        release.change(blocks("docs/operate/kubernetes.md", "Standbys")[0])
         release.ready(7)
         assert voters() == ["kvd-0", "kvd-1", "kvd-2"]
         release.install(replicaCount=7, podAnnotations={"changed": "yes"}, **values)

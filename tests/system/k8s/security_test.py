@@ -81,7 +81,9 @@ def test_a_stolen_volume_opens_nothing(release, folder, report):
     in_pod(release, "kvd-0", "user", "add", "app:secret", "--prefix=app/")
     flags = ["--insecure-skip-tls-verify", "--user=app:secret", "--dial-timeout=10s"]
     put = [BIN / "kvctl", f"--endpoints=https://{release.endpoint()}", *flags, "put", "app/k"]
-    steps = blocks("docs/kubernetes.md", "A stolen volume") + blocks("docs/connecting.md", "Replace the generated CA")
+    steps = blocks("docs/operate/kubernetes.md", "A stolen volume") + blocks(
+        "docs/operate/kubernetes-security.md", "Replace the generated CA"
+    )
     with Load(lambda number: sh(*put, number), pause=0.5) as load:
         release.shell(f"cd {folder}; PATH={BIN}:$PATH\n" + "".join(steps))
         await_condition("the end of the old CA", lambda: not trusts(certificate))

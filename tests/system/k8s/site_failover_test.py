@@ -1,4 +1,4 @@
-"""Follows docs/kubernetes-site-failover.md. Two namespaces stand in for the two clusters, and S3 is an 80 ms round trip
+"""Follows docs/operate/kubernetes-site-failover.md. Two namespaces stand in for the two clusters, and S3 is an 80 ms round trip
 away. The printed commands only get other namespaces, URL and cluster IDs, and a shorter timeout."""
 
 import base64
@@ -32,7 +32,7 @@ pytestmark = [
     pytest.mark.xdist_group("k8s"),
 ]
 
-PAGE = "docs/kubernetes-site-failover.md"
+PAGE = "docs/operate/kubernetes-site-failover.md"
 MAY_LOSE = 10 + 2  # Seconds: the default backup interval, and the time for an upload.
 
 

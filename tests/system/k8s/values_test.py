@@ -209,8 +209,8 @@ def test_a_release_moves_to_the_namespace_of_its_pods(baseline, options, release
         ops.install(**baseline, namespaceOverride=release.namespace)
         cluster = release.cluster_id()
         for flags in (), ("--set=namespaceOverride=",):
-            assert "upgrade.md#a-release-with-namespaceoverride" in upgrade(ops, *flags, check=False).stderr
-        (commands,) = blocks("docs/upgrade.md", "A release with namespaceOverride")
+            assert "operate/upgrade.md#a-release-with-namespaceoverride" in upgrade(ops, *flags, check=False).stderr
+        (commands,) = blocks("docs/operate/upgrade.md", "A release with namespaceOverride")
         release.values_file = json.loads(release.values({}))
         with release.load(PAUSE) as load:
             release.shell(commands.replace("-n ops", f"-n {ops.namespace}"))
@@ -231,7 +231,7 @@ def test_larger_volumes(release, report):
     cluster, pods, before = release.cluster_id(), uids(release), versions()
     refusal = upgrade(release, "-f", CHART / "values-production.yaml", check=False).stderr
     assert versions() == before
-    patch, orphan, repeat = blocks("docs/kubernetes.md", "Grow the volumes")[0].splitlines()
+    patch, orphan, repeat = blocks("docs/operate/kubernetes.md", "Grow the volumes")[0].splitlines()
     assert f"{patch} &&\n  {orphan}" in refusal.replace(release.namespace, "kvd")
     release.values_file["persistence"] = {"size": "50Gi"}
     with release.load(PAUSE) as load:
@@ -243,7 +243,7 @@ def test_larger_volumes(release, report):
         release.shell(repeat)
         release.await_updated()
         assert uids(release) == pods and not release.restarts()
-        release.shell(blocks("docs/kubernetes-repair.md", "Lost volume")[0])
+        release.shell(blocks("docs/operate/kubernetes-recovery.md", "Lost volume")[0])
         release.ready(3)
     assert release.get("pvc", "data-kvd-1")["spec"]["resources"]["requests"]["storage"] == "50Gi"
     judge(release, load, cluster, 3)
@@ -269,7 +269,7 @@ def test_restore_from_a_local_file(release, folder, report):
     assert kvctl(release.endpoint(), "snapshot", "save", folder / "last.db", timeout="60s").returncode == 0
     lose_volumes(release, pods := sorted(release.pods()))
     await_said(release, pods, "no disk holds data, but cluster")
-    (text,) = blocks("docs/kubernetes-repair.md", "From a file on your machine")
+    (text,) = blocks("docs/operate/kubernetes-recovery.md", "From a file on your machine")
     *first, forget, wait, send = (
         text.replace("1f2e3d4c5b6a7988", f"{lost:x}").replace("last.db", f"{folder}/last.db").splitlines()
     )
@@ -291,7 +291,7 @@ def test_first_install_with_a_missing_storage_class(release, report):
     def volumes():
         return {claim["metadata"]["name"]: claim["spec"].get("volumeName") for claim in release.get("pvc")["items"]}
 
-    (advice,) = blocks("docs/kubernetes.md", "Pods stay Pending because of a wrong StorageClass")
+    (advice,) = blocks("docs/operate/kubernetes.md", "Pods stay Pending because of a wrong StorageClass")
     install("missing")
     await_condition("three pods", lambda: len(release.pods()) == 3)
     refusal = upgrade(release, "--set=persistence.storageClass=", check=False).stderr
@@ -334,9 +334,9 @@ def test_a_password_is_rotated_without_downtime(release, report):
     def old_user_works():
         assert (result := put("shop")).returncode == 0, result.stderr
 
-    add_password, values, wait = blocks("docs/connecting.md", "Rotate a password without downtime")
+    add_password, values, wait = blocks("docs/operate/kubernetes-security.md", "Rotate a password without downtime")
     users = yaml.safe_load(values)["auth"]["users"]
-    release.shell(blocks("docs/connecting.md", "A password")[0])
+    release.shell(blocks("docs/operate/kubernetes-security.md", "A password")[0])
     release.install(auth={"enabled": True, "users": {"shop": users["shop"]}})
     pods = uids(release)
     await_condition("the first user", lambda: put("shop").returncode == 0)
@@ -363,7 +363,7 @@ def test_authentication_is_turned_off_with_an_own_root_secret(release, report):
     release.install(auth={"enabled": True, "secretName": "mine"})
     upgrade(release, "--set=auth.enabled=false,auth.secretName=")
     release.await_updated()
-    release.shell(blocks("docs/connecting.md", "Turn the login off")[0].replace("kvd-root", "mine"))
+    release.shell(blocks("docs/operate/kubernetes-security.md", "Turn the login off")[0].replace("kvd-root", "mine"))
     in_pod(release, "kvd-0", "put", "k", "v")
     report()
 
@@ -379,7 +379,7 @@ def test_the_password_outlives_the_release(release, report):
     roll_back(release)
     assert "unless it was enabled earlier" in sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
     assert in_pod(release, "kvd-0", "put", "k", "v", check=False).returncode != 0
-    release.shell(blocks("docs/connecting.md", "Turn the login off")[0])
+    release.shell(blocks("docs/operate/kubernetes-security.md", "Turn the login off")[0])
     in_pod(release, "kvd-0", "put", "k", "v")
     release.uninstall()
     release.install(**secured).ready(3)

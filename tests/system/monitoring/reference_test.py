@@ -1,4 +1,4 @@
-"""Generates docs/metrics.md from the metrics of real members, and fails if the file differs.
+"""Generates docs/reference/metrics.md from the metrics of real members, and fails if the file differs.
 
 KVD_REWRITE=1 rewrites the file.
 """
@@ -21,7 +21,7 @@ INTRODUCTION = """\
 <!-- Generated. Change server/api/admin/metrics.cc, build, and run: KVD_REWRITE=1 pytest tests/system/monitoring/reference_test.py -->
 
 Each member serves these metrics at `/metrics`, on its admin port and on its client port. The
-[alerts and the dashboard](alerts.md) use them.
+[alerts and the dashboard](../operate/troubleshooting.md) use them.
 
 Labels name a member by its ID in hex digits, as `kvctl member list` prints it. A metric without a unit is a
 count, an index or a flag. Some series appear only after their first event.
@@ -94,4 +94,4 @@ def test_the_page_is_complete_and_up_to_date():
             pytest.fail(f"no member serves {sorted(in_code - set(rows))}; make this test cause their first event")
     page = page_of(rows)
     assert [name for name, row in rows.items() if row not in page] == [], "add a section for them"
-    assert_generated("docs/metrics.md", page)
+    assert_generated("docs/reference/metrics.md", page)

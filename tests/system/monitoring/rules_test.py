@@ -288,10 +288,10 @@ def test_each_rule_has_a_case_for_firing_and_one_for_silence():
 
 
 def test_each_rule_links_to_its_section():
-    page = (ROOT / "docs/alerts.md").read_text()
+    page = (ROOT / "docs/operate/troubleshooting.md").read_text()
     assert set(re.findall(r"^## (Kvd\w+)$", page, re.M)) == set(RULES)
     for name, rule in RULES.items():
-        assert rule["annotations"]["runbook_url"] == f"docs/alerts.md#{name.lower()}"
+        assert rule["annotations"]["runbook_url"] == f"docs/operate/troubleshooting.md#{name.lower()}"
         assert f"[{name}](#{name.lower()})" in page.split("## ")[0]
 
 

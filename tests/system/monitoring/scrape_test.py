@@ -200,9 +200,9 @@ def all_queries_return_data(groups, prometheus):
 def the_commands_of_the_page_work(cluster):
     page = "".join(
         [
-            *blocks("docs/alerts.md", "Alerts"),
-            *blocks("docs/repair.md", "The store is full"),
-            *blocks("docs/repair.md", "Members have different data"),
+            *blocks("docs/operate/troubleshooting.md", "Alerts"),
+            *blocks("docs/operate/recovery.md", "The store is full"),
+            *blocks("docs/operate/recovery.md", "Members have different data"),
         ]
     ).replace("<revision>", "2")
     for command in sorted(set(re.findall(r"^kvctl ([^<\n]+)$", page, re.M))):

@@ -1,6 +1,6 @@
 """Checks what a release derives from the programs: the version in chart and pages, and the manuals.
 
-KVD_REWRITE=1 writes the version, docs/flags.md and docs/kvctl-reference.md.
+KVD_REWRITE=1 writes the version, docs/reference/flags.md and docs/reference/kvctl.md.
 """
 
 import json
@@ -33,7 +33,7 @@ def printed(program, *arguments):
 
 def test_the_commands_of_the_page_resolve_the_stack_of_a_program_without_symbols(monkeypatch):
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "1")  # The test must run without git.
-    section = (ROOT / "docs/repair.md").read_text().split("## A member crashes")[1].split("\n## ")[0]
+    section = (ROOT / "docs/operate/recovery.md").read_text().split("## A member crashes")[1].split("\n## ")[0]
     with Cluster(1) as cluster, tempfile.TemporaryDirectory() as work:
         release.Release(BIN, cluster.folder).make_symbols(pathlib.Path(work))
         libraries.copy_programs(BIN, cluster.folder)
@@ -57,7 +57,7 @@ def test_everything_has_the_version_of_the_top_cmake_file():
     for path in (
         *(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile", "README.md")),
         ROOT / "k8s/base/statefulset.yaml",
-        *ROOT.glob("docs/*.md"),
+        *ROOT.glob("docs/**/*.md"),
     ):
         assert_generated(path, COPY.sub(rf"\g<1>{VERSION}", path.read_text()))
 
@@ -81,12 +81,12 @@ def test_the_released_image_has_the_settings_of_the_dockerfile(stage, settings):
 
 @pytest.mark.core
 def test_the_page_of_flags_is_up_to_date():
-    assert_generated("docs/flags.md", manuals.flags_page(BIN))
+    assert_generated("docs/reference/flags.md", manuals.flags_page(BIN))
 
 
 @pytest.mark.core
 def test_the_kvctl_reference_is_up_to_date():
-    assert_generated("docs/kvctl-reference.md", manuals.kvctl_reference(BIN))
+    assert_generated("docs/reference/kvctl.md", manuals.kvctl_reference(BIN))
 
 
 def test_the_list_of_free_flags_is_up_to_date():

@@ -1,4 +1,4 @@
-"""Uses kvd::client from another CMake project, with the files and commands of docs/cpp.md."""
+"""Uses kvd::client from another CMake project, with the files and commands of docs/develop/cpp.md."""
 
 import json
 import re
@@ -11,7 +11,7 @@ from kvdtest.printed import blocks
 
 pytestmark = pytest.mark.needs("cmake", "ninja")
 
-PAGE = "docs/cpp.md"
+PAGE = "docs/develop/cpp.md"
 PROGRAM, PROJECT, BUILD_AND_RUN = blocks(PAGE, "A first program")
 # The linker takes every file of the archive, so it notices a missing source, and code that is not position-independent.
 SHARED_LIBRARY = """

@@ -1,4 +1,4 @@
-"""Follows docs/patroni.md on three bare machines. Then kills the leader of kvd, the primary, and both."""
+"""Follows docs/develop/patroni.md on three bare machines. Then kills the leader of kvd, the primary, and both."""
 
 import time
 
@@ -11,7 +11,7 @@ from kvdtest.package.steps import await_three_voters, commands, three_members, v
 pytestmark = MARKERS
 
 
-PAGE = "docs/patroni.md"
+PAGE = "docs/develop/patroni.md"
 TTL = 30
 
 

@@ -1,5 +1,5 @@
 // Formats JSON fields for the audit log and the slow request log. Each result begins with a comma.
-// docs/monitoring.md lists the fields.
+// docs/operate/monitoring.md lists the fields.
 #pragma once
 
 #include <string>

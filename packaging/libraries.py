@@ -5,6 +5,7 @@ lists them.
 """
 
 import functools
+import json
 import os
 import pathlib
 import re
@@ -18,27 +19,6 @@ ETCD_NAMES = {"etcd": "kvd", "etcdctl": "kvctl", "etcdutl": "kvctl"}
 # Packages whose code is compiled into the programs: static libraries and headers.
 BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "librocksdb-dev",
             "nlohmann-json3-dev"}
-# The main licence of each library, by its source package. Debian's copyright files cannot tell it, because they
-# also cover tools and tests, and some are free text. A release contains these files for the details.
-LICENCES = {
-    "Apache-2.0": "abseil grpc openssl",
-    "Apache-2.0 OR GPL-2.0-only": "rocksdb",
-    "BSD-2-Clause": "jemalloc lz4",
-    "BSD-3-Clause": "cli11 libisal libssh2 p11-kit protobuf re2 snappy",
-    "BSD-3-Clause OR GPL-2.0-only": "libzstd",
-    "BSD-Attribution-HPND-disclaimer": "cyrus-sasl2",
-    "BSL-1.0": "boost-defaults",
-    "GPL-3.0-or-later WITH GCC-exception-3.1": "gcc",
-    "ISC": "libsodium",
-    "LGPL-2.1-or-later": "glibc gnutls28 keyutils libtasn1 libxcrypt rtmpdump",
-    "LGPL-3.0-or-later OR GPL-2.0-or-later": "gmp libidn2 libunistring nettle",
-    "MIT": "brotli c-ares e2fsprogs fmtlib krb5 libffi libpsl nghttp2 nghttp3 ngtcp2 "
-           "nlohmann-json3 prometheus-cpp pugixml spdlog utf8proc yaml-cpp",
-    "OLDAP-2.8": "openldap",
-    "Zlib": "zlib",
-    "bzip2-1.0.6": "bzip2",
-    "curl": "curl",
-}
 
 
 def run(*command, **options):
@@ -112,31 +92,22 @@ def copy_licences(names, folder):
     shutil.copytree("/usr/share/common-licenses", folder / "common-licenses")
 
 
-def licence_of(package, source):
-    """The licence in the form of CycloneDX. `source` is the name of the source package."""
-    source = re.sub(r"-[\d.]+$", "", source)  # gcc-12 is gcc.
-    for expression, sources in LICENCES.items():
-        if source in sources.split():
-            return {"expression": expression}
-    print(f"warning: packaging/libraries.py does not know the licence of {source}; read {copyright_of(package)}")
-    return {"license": {"name": f"see licenses/{package}"}}
+def bill_of_materials(binaries, version, work):
+    """A CycloneDX document from Syft, as a dictionary. `work` is an empty folder.
 
-
-def bill_of_materials(binaries, version, commit):
-    """A CycloneDX 1.5 document, as a dictionary."""
-    fields = "${Package} ${Version} ${Architecture} ${source:Package} ${source:Version}\n"
-    components = []
-    for line in run("dpkg-query", "-W", "-f", fields, *packages(binaries)).splitlines():
-        name, its_version, its_architecture, source, source_version = line.split()
-        quoted = its_version.replace("+", "%2B")
-        components.append({
-            "type": "library", "name": name, "version": its_version,
-            "purl": f"pkg:deb/debian/{name}@{quoted}?arch={its_architecture}",
-            "licenses": [licence_of(name, source)],
-            "properties": [{"name": "kvd:source-package", "value": f"{source}={source_version}"},
-                           {"name": "kvd:linkage", "value": "static" if name in BUILT_IN else "shared"}]})
-    kvd = {"type": "application", "name": "kvd", "version": version,
-           "licenses": [{"license": {"id": "Apache-2.0"}}],
-           "properties": [{"name": "kvd:commit", "value": commit}]}
-    return {"bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
-            "metadata": {"component": kvd}, "components": components}
+    No scanner can find a static library in a stripped binary, so Syft scans a package database that
+    lists those libraries along with the shared ones.
+    """
+    names = packages(binaries)
+    copy("/etc/os-release", work / "etc/os-release")
+    for package in names:
+        copy(copyright_of(package), work / "usr/share/doc" / package / "copyright")
+    (work / "var/lib/dpkg").mkdir(parents=True)
+    (work / "var/lib/dpkg/status").write_text(run("dpkg-query", "--status", *names))
+    document = json.loads(run(
+        "syft", "scan", "dir:.", "--source-name=kvd", f"--source-version={version}", "--output=cyclonedx-json@1.5",
+        "--override-default-catalogers=dpkg-db-cataloger", cwd=work,
+        env=os.environ | {"SYFT_CHECK_FOR_APP_UPDATE": "false", "SYFT_FILE_METADATA_SELECTION": "none"}))
+    # These two optional fields would differ between builds of one commit.
+    del document["serialNumber"], document["metadata"]["timestamp"]
+    return document

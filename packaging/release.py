@@ -123,8 +123,11 @@ class Release:
         shutil.copytree(ROOT / "helm/kvd", work, ignore=shutil.ignore_patterns(*ignored), dirs_exist_ok=True)
         self.pack(work, f"kvd-{self.version}.tgz", prefix="kvd/")
 
-    def make_bill_of_materials(self, _):
-        document = libraries.bill_of_materials(self.binaries, self.version, self.commit)
+    def make_bill_of_materials(self, work):
+        if not shutil.which("syft"):
+            print("warning: this build has no SBOM, so don't publish it; install syft or micromamba to get one")
+            return
+        document = libraries.bill_of_materials(self.binaries, self.version, work)
         write(self.dist / f"{self.name}.cdx.json", json.dumps(document, indent=2) + "\n")
 
     def make_checksums(self, _):

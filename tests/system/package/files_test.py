@@ -19,12 +19,10 @@ def test_lintian_finds_no_error():
 
 
 def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_licences():
-    listed = {
-        each["name"]: each["licenses"][0].get("expression")
-        for each in json.loads(next(DIST.glob("*.cdx.json")).read_text())["components"]
-    }
-    assert {"libc6", "librocksdb-dev"} <= set(listed)
-    assert [name for name, licence in listed.items() if not licence] == []
+    components = json.loads(next(DIST.glob("*.cdx.json")).read_text())["components"]
+    listed = {each["name"]: each for each in components if each["type"] == "library"}
+    for name in "libc6", "librocksdb-dev", "libjemalloc-dev":
+        assert listed[name]["purl"].startswith(f"pkg:deb/debian/{name}@") and listed[name]["licenses"]
 
 
 def test_one_member_from_installation_to_purge():

@@ -69,7 +69,7 @@ jobs:
     if: github.event_name == 'push' && github.ref_type == 'tag'
     needs: test
     runs-on: ubuntu-latest
-    permissions: {contents: write, packages: write}
+    permissions: {contents: write, packages: write, id-token: write}  # cosign signs with the workflow's identity.
     env:
       GH_TOKEN: ${{ github.token }}
       REGISTRY: ${{ vars.REGISTRY }}
@@ -77,10 +77,12 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with: {name: release, path: dist}
+      - uses: sigstore/cosign-installer@v4.0.0
       - run: |
           skopeo login "${REGISTRY:?set this variable of the repository; see packaging/README.md}" \
             --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          cosign login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           packaging/publish dist "${GITHUB_REF_NAME#v}" "$REGISTRY/$GITHUB_REPOSITORY"
           gh release create "$GITHUB_REF_NAME" dist/* --verify-tag \
             --notes "Read the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."

@@ -73,6 +73,15 @@ def test_the_example_greets(folder, new_cluster, make):
     assert cluster.kvctl("get", "greeting").stdout + "\n" == said.stdout
 
 
+@pytest.mark.xdist_group("examples")
+def test_the_program_in_the_readme_runs(folder, new_cluster):
+    (python, _), _, environment = make_python(folder)
+    (program,) = blocks("README.md", "Write a client")
+    program = program.replace("127.0.0.1:2379", new_cluster(1).start().members[0].endpoint)
+    said = subprocess.run([python, "-c", program], env=os.environ | environment, capture_output=True, text=True)
+    assert (said.returncode, said.stdout) == (0, "hello\n"), said
+
+
 @pytest.mark.parametrize(
     "language",
     [

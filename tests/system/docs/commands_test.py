@@ -90,7 +90,7 @@ def test_first_steps(shell):
     shell.enter_checkout()
     for name, value in TOLERATE_SLOW_MEMBERS.items():  # The page has `kvctl status`.
         shell.succeed(f"export {name}={value}")
-    steps = transcript("docs/getting-started/local-cluster.md", "First steps")
+    steps = transcript("docs/getting-started/local-cluster.md", "Run a local cluster")
     assert len(steps) > 10
     for command, printed in steps:
         output = "".join(f"{line}\n" for line in shell.succeed(command).splitlines())  # curl ends no line.

@@ -66,7 +66,7 @@ def test_tabs_search_and_reference_need_no_other_host(folder, stack):
 
     browser.get(f"{site}/docs/operate/upgrade.html?q=Consul")
     await_text("ol li pre", "apt install")  # The command of a numbered step.
-    await_text(".md-search-result", "Take Consul")
+    await_text(".md-search-result", "use Consul instead")
     for word in "Quickstart", "GitOps", "mTLS", "LoadBalancer":
         browser.get(f"{site}/docs/operate/upgrade.html?q={word.lower()}")
         await_text(".md-search-result :is(h1, h2)", word)

@@ -39,7 +39,7 @@ def begin(stack, release, command):
 
 def push_images(release):
     _, build = blocks(QUICKSTART, "Build the images")[0].split("\n", 1)  # The first line sets REGISTRY.
-    release.shell(build + blocks(QUICKSTART, "Bring them to the nodes")[0])
+    release.shell(build + blocks(QUICKSTART, "Push the images")[0])
 
 
 @pytest.mark.needs("docker", "grpcurl")

@@ -39,7 +39,9 @@ def commands():
         shutil.copytree(SOURCE / "python", f"{folder}/build/recipes")
         os.symlink(ROOT / "proto", f"{folder}/proto")
         (generate,) = (
-            line for line in "".join(blocks("docs/develop/recipes.md", "Run them")).split("\n") if "protoc" in line
+            line
+            for line in "".join(blocks("docs/develop/recipes.md", "Run the examples")).split("\n")
+            if "protoc" in line
         )
         subprocess.run(generate, shell=True, cwd=folder, env={"PATH": os.path.dirname(python)}, check=True)
         yield {

@@ -54,10 +54,10 @@ def test_one_member_from_installation_to_purge():
 
 
 def test_the_first_cpp_program_needs_only_the_packages():
-    program, project, build_and_run = commands("A first program", "docs/develop/cpp.md")
+    program, project, build_and_run = commands("Write your first program", "docs/develop/clients.md")
     with Network() as network:
         machine = network.machine("host1", boot=False)
-        in_folder(machine.disk, "cd /root; " + commands("From the Debian package", "docs/develop/cpp.md")[0])
+        in_folder(machine.disk, "cd /root; " + commands("From the Debian package", "docs/develop/clients.md")[0])
         (machine.disk / "root/hello.cc").write_text(program)
         (machine.disk / "root/CMakeLists.txt").write_text(project)
         machine.boot()

@@ -1,4 +1,4 @@
-"""Uses kvd::client from another CMake project, with the files and commands of docs/develop/cpp.md."""
+"""Uses kvd::client from another CMake project, with the files and commands of docs/develop/clients.md."""
 
 import json
 import re
@@ -11,8 +11,8 @@ from kvdtest.printed import blocks
 
 pytestmark = pytest.mark.needs("cmake", "ninja")
 
-PAGE = "docs/develop/cpp.md"
-PROGRAM, PROJECT, BUILD_AND_RUN = blocks(PAGE, "A first program")
+PAGE = "docs/develop/clients.md"
+PROGRAM, PROJECT, BUILD_AND_RUN = blocks(PAGE, "Write your first program")
 # The linker takes every file of the archive, so it notices a missing source, and code that is not position-independent.
 SHARED_LIBRARY = """
 add_library(plugin SHARED hello.cc)
@@ -37,7 +37,7 @@ def write_including_project(folder, more):
     (folder / "third_party").mkdir()
     (folder / "third_party/kvd").symlink_to(ROOT)
     (folder / "hello.cc").write_text(PROGRAM)
-    (fetch,) = blocks(PAGE, "As a part of your build")
+    (fetch,) = blocks(PAGE, "As part of your build")
     (folder / "CMakeLists.txt").write_text(PROJECT.replace("find_package(kvd REQUIRED)\n", fetch) + more)
 
 
@@ -45,7 +45,7 @@ def tour():
     """A program that runs each piece of the page."""
     pieces = "".join(
         f"if (auto s = [&]() -> absl::Status {{ {piece} }}(); !s.ok()) std::cout << s;\n"
-        for piece in blocks(PAGE, "Use it")
+        for piece in blocks(PAGE, "Common operations")
     )
     return f"""#include <kvd/lock.h>
         #include <iostream>

@@ -18,7 +18,7 @@ def test_a_program_in_each_language_holds_a_lock():
         machine = three_members(network)[0]
         home = machine.disk / "root"
         shutil.copytree(ROOT / "client/examples/recipes", home, dirs_exist_ok=True)
-        install = commands("From the Debian package", "docs/develop/cpp.md")[0]
+        install = commands("From the Debian package", "docs/develop/clients.md")[0]
         in_folder(machine.disk, f"cd /root; apt-get install python3; {install}")
         # The machines reach no registry, so Go's and Python's libraries come from outside.
         run("go", "build", "-C", home / "go", "-o", home / "lock", "./lock")
@@ -27,7 +27,7 @@ def test_a_program_in_each_language_holds_a_lock():
         machine.run("""cmake -S cpp -B build; cmake --build build --target lock; cd python; protos=/usr/share/kvd/proto
             python3 -m grpc_tools.protoc -I $protos --python_out=. --grpc_python_out=. $protos/etcd/*.proto""")
 
-        add_user, variables = commands("With a secured cluster", "docs/develop/recipes.md")
+        add_user, variables = commands("Connect to a secured cluster", "docs/develop/recipes.md")
         machine.run(add_user)
         tokens = []
         for program in "build/lock", "./lock", "python3 python/lock.py":

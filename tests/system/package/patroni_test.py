@@ -1,4 +1,4 @@
-"""Follows docs/develop/patroni.md on three bare machines. Then kills the leader of kvd, the primary, and both."""
+"""Follows docs/develop/recipes.md on three bare machines. Then kills the leader of kvd, the primary, and both."""
 
 import time
 
@@ -11,7 +11,7 @@ from kvdtest.package.steps import await_three_voters, commands, three_members, v
 pytestmark = MARKERS
 
 
-PAGE = "docs/develop/patroni.md"
+PAGE = "docs/develop/recipes.md"
 TTL = 30
 
 
@@ -59,7 +59,7 @@ class Patroni:
     def await_replicas(self):
         await_three_voters(self.machines[0])
         self.machines[0].repeat(
-            commands("Check it", PAGE)[0].strip() + " > list; grep -c running list | grep -x 3\n"
+            commands("Check the Patroni cluster", PAGE)[0].strip() + " > list; grep -c running list | grep -x 3\n"
             "grep 'Sync Standby' list"
         )
 
@@ -84,7 +84,7 @@ def patroni(stack):
 
 
 def test_postgresql_fails_over(patroni):
-    patroni.machines[0].run(commands("A user for Patroni", PAGE)[0])
+    patroni.machines[0].run(commands("Create a user for Patroni", PAGE)[0])
     for machine in patroni.machines:
         machine.run("".join(commands("Start Patroni", PAGE)))
     patroni.await_replicas()

@@ -46,7 +46,7 @@ def test_one_member_from_installation_to_purge():
         assert machine.run("pgrep -x kvd", check=False) is None
         install(machine)
         assert "hello" in machine.run("kvctl get greeting")
-        assert "stays in /var/lib/kvd" in machine.run(commands("Remove")[0])
+        assert "stays in /var/lib/kvd" in machine.run(commands("Uninstall")[0])
         assert machine.run("find /etc -name 'kvd.*'") == ""
         assert "has the data of an earlier member" in install(machine)
         assert machine.run("pgrep -x kvd", check=False) is None
@@ -107,7 +107,7 @@ def test_the_tar_archive_has_the_names_of_etcd():
     with Network() as network:
         machine = network.machine("host1")
         machine.run(commands("Other distributions")[0])
-        assert machine.run(commands("Under the names of etcd")[1]).startswith("etcd Version: ")
+        assert machine.run(commands("Install under etcd's command names")[1]).startswith("etcd Version: ")
         machine.run("systemd-run --same-dir etcd")
         machine.repeat("etcdctl put greeting hello")
         machine.run("""pgrep -x etcd; ls default.etcd/member/kvd

@@ -43,7 +43,7 @@ def test_three_members_are_secured_restored_replaced_upgraded_and_purged():
         assert value(first, "greeting") == "hello"
         back_up(machines)
         for machine in machines:
-            assert "stays in /var/lib/kvd" in machine.run(commands("Remove")[0])
+            assert "stays in /var/lib/kvd" in machine.run(commands("Uninstall")[0])
             machine.run("test -e /var/lib/kvd/identity; ! pgrep -x kvd")
 
 

@@ -1,4 +1,4 @@
-"""Tests what a start does with unusual directories and settings (docs/operate/startup.md)."""
+"""Tests what a start does with unusual directories and settings (docs/operate/cluster.md)."""
 
 import json
 import re

@@ -82,7 +82,7 @@ class Release:
     def change(self, block):
         """Adds a page's YAML block to the values file, and upgrades the release as the docs describe."""
         self.values_file |= yaml.safe_load(block)
-        self.shell(blocks("docs/operate/kubernetes.md", "Change a value")[0])
+        self.shell(blocks("docs/operate/kubernetes.md", "Change settings")[0])
 
     def uninstall(self):
         sh(self.helm, "uninstall", "kvd", "-n", self.namespace, "--wait", "--timeout", "5m")

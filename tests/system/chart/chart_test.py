@@ -253,11 +253,11 @@ def test_the_quickstart_shows_the_files_of_its_example():
 def test_the_chart_accepts_the_values_of_the_pages(folder):
     pages = [
         blocks("docs/operate/kubernetes-security.md", h)[0]
-        for h in ("Users", "A ServiceAccount", "A LoadBalancer or a NodePort")
+        for h in ("Users", "ServiceAccount tokens", "Expose kvd with a LoadBalancer or NodePort")
     ]
     pages += [
         blocks("docs/operate/troubleshooting.md", "Set up")[0],
-        blocks("docs/operate/kubernetes-backups.md", "Back up on Kubernetes")[1],
+        blocks("docs/operate/kubernetes-recovery.md", "Enable backups")[2],
     ]
     for values in pages:
         (folder / "values.yaml").write_text(values)
@@ -265,7 +265,7 @@ def test_the_chart_accepts_the_values_of_the_pages(folder):
 
 
 def test_the_chart_accepts_each_restore_command():
-    for heading in "From the continuous backup", "From a file on your machine", "From a claim":
+    for heading in "From the continuous backup", "From a file on your machine", "From a PersistentVolumeClaim":
         command = blocks("docs/operate/kubernetes-recovery.md", heading)[0].replace("\\\n", "")
         assert "restore-from" in settings_of(render(extra=shlex.split(re.search(r"values.yaml (.*)", command)[1])))
 

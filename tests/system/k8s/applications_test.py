@@ -61,7 +61,7 @@ def test_readme_and_quickstart(registry, release, stack, folder, report):
     check_secured(release)
 
     assert "Forwarding" in begin(stack, release, forward).readline()
-    login = f"cd {folder}; PATH={BIN}:$PATH\n" + blocks(CONNECTING, "kvctl on your machine")[0]
+    login = f"cd {folder}; PATH={BIN}:$PATH\n" + blocks(CONNECTING, "Connect with kvctl from your machine")[0]
     assert "down" not in release.shell(login + "kvctl check cluster; kvctl debug bundle - | tar tz").stdout
     report(f"the first put came {took:.0f} s after the first helm command")
 
@@ -122,7 +122,7 @@ def test_a_client_leaves_a_pod_that_is_cut_off(registry, chaos_driver, options, 
 def test_securing_a_running_application(release, report):
     first, check, last = blocks(CONNECTING, "Secure a running application")
     release.install()
-    release.shell(blocks(CONNECTING, "A password")[0])
+    release.shell(blocks(CONNECTING, "Passwords")[0])
     flags, errors = [f"--endpoints={release.endpoint()}"], []
 
     def put(number):
@@ -152,7 +152,7 @@ def test_a_subchart_gives_its_parent_a_login(release, folder, report):
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "kvd-login"}, "stringData": {"password": "p"}}
     (folder / "Chart.yaml").write_text(yaml.dump(parent))
     (folder / "templates/secret.yaml").write_text(yaml.dump(secret))
-    (folder / "values.yaml").write_text(blocks("docs/operate/gitops.md", "As a subchart")[0])
+    (folder / "values.yaml").write_text(blocks("docs/operate/kubernetes.md", "Use kvd as a subchart")[0])
     values = json.loads(release.values({}))
     release.install(chart=folder, kvd=values)
 

@@ -81,7 +81,7 @@ def test_a_stolen_volume_opens_nothing(release, folder, report):
     in_pod(release, "kvd-0", "user", "add", "app:secret", "--prefix=app/")
     flags = ["--insecure-skip-tls-verify", "--user=app:secret", "--dial-timeout=10s"]
     put = [BIN / "kvctl", f"--endpoints=https://{release.endpoint()}", *flags, "put", "app/k"]
-    steps = blocks("docs/operate/kubernetes.md", "A stolen volume") + blocks(
+    steps = blocks("docs/operate/kubernetes-security.md", "If a volume is stolen") + blocks(
         "docs/operate/kubernetes-security.md", "Replace the generated CA"
     )
     with Load(lambda number: sh(*put, number), pause=0.5) as load:

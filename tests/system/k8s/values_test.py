@@ -243,7 +243,7 @@ def test_larger_volumes(release, report):
         release.shell(repeat)
         release.await_updated()
         assert uids(release) == pods and not release.restarts()
-        release.shell(blocks("docs/operate/kubernetes-recovery.md", "Lost volume")[0])
+        release.shell(blocks("docs/operate/kubernetes-recovery.md", "Replace a lost volume")[0])
         release.ready(3)
     assert release.get("pvc", "data-kvd-1")["spec"]["resources"]["requests"]["storage"] == "50Gi"
     judge(release, load, cluster, 3)
@@ -336,7 +336,7 @@ def test_a_password_is_rotated_without_downtime(release, report):
 
     add_password, values, wait = blocks("docs/operate/kubernetes-security.md", "Rotate a password without downtime")
     users = yaml.safe_load(values)["auth"]["users"]
-    release.shell(blocks("docs/operate/kubernetes-security.md", "A password")[0])
+    release.shell(blocks("docs/operate/kubernetes-security.md", "Passwords")[0])
     release.install(auth={"enabled": True, "users": {"shop": users["shop"]}})
     pods = uids(release)
     await_condition("the first user", lambda: put("shop").returncode == 0)
@@ -363,7 +363,9 @@ def test_authentication_is_turned_off_with_an_own_root_secret(release, report):
     release.install(auth={"enabled": True, "secretName": "mine"})
     upgrade(release, "--set=auth.enabled=false,auth.secretName=")
     release.await_updated()
-    release.shell(blocks("docs/operate/kubernetes-security.md", "Turn the login off")[0].replace("kvd-root", "mine"))
+    release.shell(
+        blocks("docs/operate/kubernetes-security.md", "Disable authentication")[0].replace("kvd-root", "mine")
+    )
     in_pod(release, "kvd-0", "put", "k", "v")
     report()
 
@@ -379,7 +381,7 @@ def test_the_password_outlives_the_release(release, report):
     roll_back(release)
     assert "unless it was enabled earlier" in sh(release.helm, "get", "notes", "kvd", "-n", release.namespace).stdout
     assert in_pod(release, "kvd-0", "put", "k", "v", check=False).returncode != 0
-    release.shell(blocks("docs/operate/kubernetes-security.md", "Turn the login off")[0])
+    release.shell(blocks("docs/operate/kubernetes-security.md", "Disable authentication")[0])
     in_pod(release, "kvd-0", "put", "k", "v")
     release.uninstall()
     release.install(**secured).ready(3)

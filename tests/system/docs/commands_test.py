@@ -99,7 +99,7 @@ def test_first_steps(shell):
 
 def test_secure_a_cluster(shell):
     shell.succeed(f"PATH={BIN}:$PATH")
-    start, write_as_root, add_a_user = blocks("docs/operate/security.md", "An example")
+    start, write_as_root, add_a_user = blocks("docs/operate/security.md", "Create a secure cluster")
     shell.succeed(start)
     await_condition("the first write of root", lambda: shell.enter(write_as_root)[1])
     shell.succeed(add_a_user)

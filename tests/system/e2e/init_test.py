@@ -437,7 +437,7 @@ def test_a_refused_command_changes_no_file():
 
 
 def test_a_running_cluster_gets_only_certificates_and_none_outlives_the_ca():
-    run(blocks("docs/operate/security.md", "A cluster that already runs")[0])
+    run(blocks("docs/operate/security.md", "Secure an existing cluster")[0])
     host, before = FOLDER / "hosts/host2", files()
     assert sorted(os.listdir(host)) == ["ca.crt", "server.crt", "server.key"]
     assert "expires with the CA" in run("kvctl cert renew host2 --days 4000")

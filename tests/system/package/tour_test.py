@@ -48,7 +48,7 @@ def test_three_members_are_secured_restored_replaced_upgraded_and_purged():
 
 
 def renew(machines):
-    machines[0].run(commands("Renew the certificates", "docs/operate/security.md")[0])
+    machines[0].run(commands("Renew certificates", "docs/operate/security.md")[0])
     for machine in machines:
         machines[0].repeat(f"""openssl s_client -connect {machine.name}:2379 </dev/null >shown
             openssl x509 <shown | cmp - kvd-cluster/hosts/{machine.name}/server.crt""")

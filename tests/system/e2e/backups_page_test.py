@@ -63,16 +63,20 @@ def site(stack):
 
 
 def test_the_printed_commands(site):
-    make_key, _, line, verify = blocks("docs/operate/backup.md", "Turn on the continuous backup")
+    make_key, _, line, verify = blocks("docs/operate/backup.md", "Enable continuous backup")
     assert [site.shell(make_key), site.shell(make_key)] == [0, 1]  # It never overwrites a key.
     site.restart(*flags(site.url, site.folder / "backup.key"))
     write(site.cluster, "put", "k", "v")
     assert site.shell(verify.replace("s3://bucket/prefix", site.url)) == 0
     site.await_status(re.sub(r"\d+", r"\\d+", re.escape(line.strip())))
-    assert site.shell(*blocks("docs/operate/backup.md", "Save one file")) == 0
+    assert site.shell(*blocks("docs/operate/backup.md", "Save a snapshot")) == 0
     with single() as other:
         assert (
-            site.shell(blocks("docs/operate/backup.md", "Copy keys")[0].replace("other:2379", other.start().endpoints))
+            site.shell(
+                blocks("docs/operate/backup.md", "Export and import keys")[0].replace(
+                    "other:2379", other.start().endpoints
+                )
+            )
             == 0
         )
         assert other.kvctl("get", "k").stdout == "v"

@@ -823,7 +823,7 @@ def test_the_history_names_what_it_cannot_list_and_goes_on(app):
 def test_the_page_brings_back_deleted_keys_and_harms_no_others(app):
     app.delete_by_mistake()
     app.cluster.kvctl("lease", "revoke", app.lease)
-    for code, (command, printed) in enumerate(transcript("docs/operate/backup.md", "Bring back deleted keys")):
+    for code, (command, printed) in enumerate(transcript("docs/operate/backup.md", "Restore deleted keys")):
         words = [
             {"s3://bucket/prefix": app.s3.url, "backup.key": app.key}.get(word, word) for word in shlex.split(command)
         ]

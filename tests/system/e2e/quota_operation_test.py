@@ -95,7 +95,7 @@ def test_with_users_only_a_flag_shows_prefixes_without_a_login(new_cluster, fold
 
 def test_declared_quotas_follow_the_settings_file(new_cluster, folder):
     settings = folder / "kvd.yaml"
-    settings.write_text(blocks("docs/reference/quotas.md", "Declare quotas")[0])
+    settings.write_text(blocks("docs/reference/limits.md", "Declare quotas")[0])
     cluster = new_cluster(1, [f"--config-file={settings}"]).start()
     (member,) = cluster.members
     await_list(

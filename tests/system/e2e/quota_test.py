@@ -1,4 +1,4 @@
-"""Tests how a cluster enforces the quotas of prefixes (docs/reference/quotas.md)."""
+"""Tests how a cluster enforces the quotas of prefixes (docs/reference/limits.md)."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -12,9 +12,9 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: No member of kvd answers.
+          summary: The kvd cluster is down.
           description: >-
-            All members are down or wait for their cluster, or Prometheus cannot reach them.
+            All members are down, still waiting to join the cluster, or unreachable from Prometheus.
           runbook_url: docs/operate/troubleshooting.md#kvdclusterdown
 
       - alert: KvdNoLeader
@@ -23,9 +23,9 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: kvd has no leader.
+          summary: The kvd cluster has no leader.
           description: >-
-            No member knows a leader. Writes and linearizable reads fail.
+            No member has a leader, so writes and linearizable reads are failing.
           runbook_url: docs/operate/troubleshooting.md#kvdnoleader
 
       # The other members report this, because the target of a deleted pod vanishes.
@@ -35,11 +35,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A member of kvd is down.
+          summary: A kvd member is down.
           description: >-
             Member {{ $labels.Remote }}
             {{- with printf "last_over_time(etcd_server_id{server_id='%s'}[1d])" $labels.Remote | query }}
-            ({{ . | first | label "instance" }}){{ end }} has no connection to any other member.
+            ({{ . | first | label "instance" }}){{ end }} is unreachable from all other members.
           runbook_url: docs/operate/troubleshooting.md#kvdmemberdown
 
       # Waits longer than a rolling restart, in which one member after the other is down.
@@ -50,9 +50,9 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: kvd cannot lose another voter.
+          summary: The kvd cluster is one failure away from losing quorum.
           description: >-
-            Clients are served. If one more voter fails, the cluster loses its quorum.
+            The cluster is still serving requests, but will stop if one more voter fails.
           runbook_url: docs/operate/troubleshooting.md#kvdnosparevoter
 
       - alert: KvdMetricsMissing
@@ -62,9 +62,9 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Prometheus does not scrape all members of kvd.
+          summary: Prometheus is not scraping every kvd member.
           description: >-
-            The metrics of {{ $value }} of the running members are missing.
+            Metrics are missing for {{ $value }} of the running members.
           runbook_url: docs/operate/troubleshooting.md#kvdmetricsmissing
 
       - alert: KvdAlarm
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: kvd has raised an alarm.
           description: >-
-            All members refuse writes because of the alarm {{ $labels.type }}.
+            The {{ $labels.type }} alarm is active, so all members are rejecting writes.
           runbook_url: docs/operate/troubleshooting.md#kvdalarm
 
       # A forecast needs an hour of samples, because a new member grows fast.
@@ -92,10 +92,10 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The data of kvd will soon reach its limit.
+          summary: The kvd store is approaching its size limit.
           description: >-
-            The data of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its limit.
-            It is near the limit, or will reach it within four hours.
+            {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its size limit.
+            It is nearly full, or will be within four hours.
           runbook_url: docs/operate/troubleshooting.md#kvdquotafullsoon
 
       # The metrics of each prefix would not do, because a cluster with users hides them.
@@ -104,9 +104,9 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A prefix in kvd is near its quota.
+          summary: A kvd prefix is approaching its quota.
           description: >-
-            A prefix uses {{ $value | humanizePercentage }} of its quota. `kvctl quota list` names it.
+            A prefix has used {{ $value | humanizePercentage }} of its quota. Run `kvctl quota list` to see which.
           runbook_url: docs/operate/troubleshooting.md#kvdprefixnearquota
 
       # For kvd, a disk is full when less is free than kvd uses.
@@ -121,9 +121,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A disk of kvd will soon be full.
+          summary: A kvd member is running out of disk space.
           description: >-
-            The disk of {{ $labels.instance }} is nearly full, or will be full within four hours.
+            The disk on {{ $labels.instance }} is nearly full, or will be within four hours.
           runbook_url: docs/operate/troubleshooting.md#kvddiskfullsoon
 
       - alert: KvdDiskFull
@@ -132,9 +132,9 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: A disk of kvd is full.
+          summary: A kvd member is critically low on disk space.
           description: >-
-            {{ $labels.instance }} is short of space: only {{ $value | humanize1024 }}B of its disk are free.
+            {{ $labels.instance }} has only {{ $value | humanize1024 }}B free, which is less than its files occupy.
           runbook_url: docs/operate/troubleshooting.md#kvddiskfull
 
       # Writes can also pause for a few seconds while RocksDB reclaims space.
@@ -143,7 +143,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: kvd rejects writes for lack of disk space.
+          summary: kvd is rejecting writes because its disks are full.
           description: >-
             Too few voters have room for more data. Writes resume automatically once there is space.
           runbook_url: docs/operate/troubleshooting.md#kvddisklimitexceeded
@@ -154,9 +154,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A member of kvd is slow.
+          summary: A kvd member is slow.
           description: >-
-            {{ $labels.instance }} has a slow {{ $labels.cause }}.
+            {{ $labels.instance }} is responding slowly (cause: {{ $labels.cause }}).
           runbook_url: docs/operate/troubleshooting.md#kvdslowmember
 
       - alert: KvdSlowSync
@@ -165,9 +165,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A disk of kvd is slow.
+          summary: A kvd member has a slow disk.
           description: >-
-            On {{ $labels.instance }}, 1% of the log syncs take more than {{ $value | humanizeDuration }}.
+            The p99 log sync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
           runbook_url: docs/operate/troubleshooting.md#kvdslowsync
 
       - alert: KvdSlowApply
@@ -176,9 +176,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A member of kvd applies writes slowly.
+          summary: A kvd member is slow to apply writes.
           description: >-
-            On {{ $labels.instance }}, 1% of the batches take more than {{ $value | humanizeDuration }}.
+            The p99 apply latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
           runbook_url: docs/operate/troubleshooting.md#kvdslowapply
 
       - alert: KvdSlowRequests
@@ -190,9 +190,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Requests to kvd are slow.
+          summary: kvd requests are slow.
           description: >-
-            On {{ $labels.instance }}, 1% of the {{ $labels.grpc_method }} requests take more than
+            The p99 latency of {{ $labels.grpc_method }} requests on {{ $labels.instance }} is
             {{ $value | humanizeDuration }}.
           runbook_url: docs/operate/troubleshooting.md#kvdslowrequests
 
@@ -207,10 +207,10 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Requests to kvd fail.
+          summary: kvd requests are failing.
           description: >-
-            On {{ $labels.instance }}, {{ $value | humanizePercentage }} of the {{ $labels.grpc_method }}
-            requests fail.
+            {{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests on {{ $labels.instance }}
+            are failing.
           runbook_url: docs/operate/troubleshooting.md#kvdfailedrequests
 
       # In a rolling restart, each voter may hand leadership over. A member also counts its first leader.
@@ -221,9 +221,9 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The leader of kvd changes often.
+          summary: The kvd leader is changing frequently.
           description: >-
-            The leader has changed about {{ $value | printf "%.0f" }} times in 15 minutes.
+            The leader has changed about {{ $value | printf "%.0f" }} times in the last 15 minutes.
           runbook_url: docs/operate/troubleshooting.md#kvdleaderchanges
 
       - alert: KvdSlowPeer
@@ -232,9 +232,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The network between members of kvd is slow.
+          summary: Network latency between kvd members is high.
           description: >-
-            1% of the round trips from {{ $labels.instance }} to member {{ $labels.To }} take more than
+            The p99 round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is
             {{ $value | humanizeDuration }}.
           runbook_url: docs/operate/troubleshooting.md#kvdslowpeer
 
@@ -252,7 +252,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A member of kvd is behind.
+          summary: A kvd member is lagging behind the leader.
           description: >-
             Member {{ $labels.member }}
             {{- with printf "last_over_time(etcd_server_id{server_id='%s'}[1d])" $labels.member | query }}
@@ -265,9 +265,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The clock of a kvd member is out of sync.
+          summary: A kvd member's clock is out of sync.
           description: >-
-            The clock of {{ $labels.instance }} differs from the cluster time by {{ $value | humanizeDuration }}.
+            The clock on {{ $labels.instance }} differs from the cluster time by {{ $value | humanizeDuration }}.
           runbook_url: docs/operate/troubleshooting.md#kvdclockskew
 
       - alert: KvdCertificateExpiresSoon
@@ -276,10 +276,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A certificate of kvd expires within 14 days.
+          summary: A kvd certificate expires within 14 days.
           description: >-
-            The certificate of the {{ $labels.port }} port of {{ $labels.instance }} has
-            {{ $value | printf "%.1f" }} days left.
+            The {{ $labels.port }} certificate on {{ $labels.instance }} expires in {{ $value | printf "%.1f" }} days.
           runbook_url: docs/operate/troubleshooting.md#kvdcertificateexpiressoon
 
       - alert: KvdCertificateExpiresToday
@@ -287,10 +286,9 @@ groups:
           kvd_tls_certificate_expiry_days{job="kvd"} < 1
         labels: {severity: critical}
         annotations:
-          summary: A certificate of kvd has less than one day left.
+          summary: A kvd certificate is about to expire or has expired.
           description: >-
-            The certificate of the {{ $labels.port }} port of {{ $labels.instance }} expires within 24 hours,
-            or has expired.
+            The {{ $labels.port }} certificate on {{ $labels.instance }} expires within 24 hours or has already expired.
           runbook_url: docs/operate/troubleshooting.md#kvdcertificateexpirestoday
 
       - alert: KvdAuditLinesLost
@@ -298,9 +296,9 @@ groups:
           increase(kvd_audit_lines_lost_total{job="kvd"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: The audit log of kvd is incomplete.
+          summary: kvd is dropping audit log lines.
           description: >-
-            {{ $labels.instance }} has lost about {{ $value | printf "%.0f" }} audit lines in 15 minutes.
+            {{ $labels.instance }} has dropped about {{ $value | printf "%.0f" }} audit lines in the last 15 minutes.
           runbook_url: docs/operate/troubleshooting.md#kvdauditlineslost
 
       - alert: KvdDiskDamaged
@@ -309,9 +307,9 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: A member of kvd has a damaged disk.
+          summary: A kvd member has disk corruption.
           description: >-
-            {{ $labels.instance }} has found damage, and has not repaired it within five minutes.
+            {{ $labels.instance }} has detected corruption and has not repaired it within five minutes.
           runbook_url: docs/operate/troubleshooting.md#kvddiskdamaged
 
       - alert: KvdDiskRepaired
@@ -319,9 +317,9 @@ groups:
           time() - (kvd_disk_last_repair_timestamp_seconds{job="kvd"} > 0) < 3600
         labels: {severity: warning}
         annotations:
-          summary: A member of kvd has repaired its disk.
+          summary: A kvd member has repaired disk corruption.
           description: >-
-            {{ $labels.instance }} replaced damaged files {{ $value | humanizeDuration }} ago. Its hardware may be failing.
+            {{ $labels.instance }} replaced corrupt files {{ $value | humanizeDuration }} ago. Its hardware may be failing.
           runbook_url: docs/operate/troubleshooting.md#kvddiskrepaired
 
       # Only the members that know the newest backup count, because another one may be cut off from the store.
@@ -335,9 +333,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The backup of kvd is behind.
+          summary: The kvd backup is falling behind.
           description: >-
-            The writes of the last {{ $value | humanizeDuration }} are not in the backup.
+            Writes from the last {{ $value | humanizeDuration }} have not been backed up.
           runbook_url: docs/operate/troubleshooting.md#kvdbackupbehind
 
       - alert: KvdBackupMissing
@@ -347,9 +345,9 @@ groups:
         for: 30m
         labels: {severity: critical}
         annotations:
-          summary: kvd has no backup.
+          summary: The kvd cluster has no backup.
           description: >-
-            Continuous backup is on, but no member knows a backup that can be restored.
+            Continuous backup is enabled, but no member can find a restorable backup.
           runbook_url: docs/operate/troubleshooting.md#kvdbackupmissing
 
       - alert: KvdBackupNotVerified
@@ -360,9 +358,9 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: The backup of kvd is not verified.
+          summary: The kvd backup has not been verified recently.
           description: >-
-            The backup has never passed a verification, or not within twice --backup-verify-interval.
+            No verification has succeeded within twice the --backup-verify-interval.
           runbook_url: docs/operate/troubleshooting.md#kvdbackupnotverified
 
       - alert: KvdBackupHasHole
@@ -370,9 +368,9 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The backup of kvd has a hole.
+          summary: The kvd backup has a gap.
           description: >-
-            Some states cannot be restored, although their retention has not ended.
+            Part of the retention period cannot be restored.
           runbook_url: docs/operate/troubleshooting.md#kvdbackuphashole
 
       - alert: KvdBackupForked
@@ -382,7 +380,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The backup of kvd has forked.
+          summary: The kvd backup has forked.
           description: >-
-            Another cluster or a copy of this one has uploaded a different history to the same URL.
+            Another cluster, or a copy of this one, has uploaded a different history to the same backup URL.
           runbook_url: docs/operate/troubleshooting.md#kvdbackupforked

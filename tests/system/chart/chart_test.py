@@ -256,8 +256,8 @@ def test_the_chart_accepts_the_values_of_the_pages(folder):
         for h in ("Users", "ServiceAccount tokens", "Expose kvd with a LoadBalancer or NodePort")
     ]
     pages += [
-        blocks("docs/operate/troubleshooting.md", "Set up")[0],
         blocks("docs/operate/kubernetes-recovery.md", "Enable backups")[2],
+        blocks("docs/operate/monitoring.md", "Set up Prometheus and Grafana")[0],
     ]
     for values in pages:
         (folder / "values.yaml").write_text(values)

@@ -89,7 +89,11 @@ def test_kvd_accepts_the_flags(folder):
 
 
 def test_the_monitoring_objects_of_the_chart_fit_the_manifests():
-    (command,) = (block for block in blocks("docs/operate/troubleshooting.md", "Set up") if "--show-only" in block)
+    (command,) = (
+        block
+        for block in blocks("docs/operate/monitoring.md", "Set up Prometheus and Grafana")
+        if "--show-only" in block
+    )
     command = command.partition("|")[0] + " --kube-version 1.34.0"
     text = subprocess.run(command, shell=True, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     objects = {thing["kind"]: thing for thing in yaml.safe_load_all(text) if thing}

@@ -1,4 +1,4 @@
-"""Causes the faults of docs/operate/recovery.md, and repairs them with the commands that the page and kvd print.
+"""Causes the faults of the recovery and troubleshooting pages, and repairs them with the commands that they and kvd print.
 
 The tests with a small disk need root.
 """
@@ -20,6 +20,7 @@ from kvdtest.printed import blocks
 from kvdtest.space import NO_SPACE, fill
 
 PAGE = "docs/operate/recovery.md"
+TROUBLESHOOTING = "docs/operate/troubleshooting.md"
 
 
 def writable(cluster, **options):
@@ -54,7 +55,7 @@ def test_the_advice_of_status_frees_a_store_that_is_full_of_history(new_cluster)
 
 
 def test_a_store_that_is_full_of_keys(new_cluster):
-    look, compact, disarm = blocks(PAGE, "The store is full")
+    look, compact, disarm = blocks(TROUBLESHOOTING, "Store is full: database space exceeded")
     cluster = new_cluster(3, ["--quota-backend-bytes=2000000"]).start()
 
     def compact_as_printed():
@@ -112,7 +113,7 @@ def test_a_disk_that_is_short_of_space(new_cluster, stack):
         other = occupy(stack, member, but=15_000_000)
         await_problem(cluster, "the disk of member m1 is short of space")
         assert NO_SPACE in cluster.kvctl("put", "k", "v", check=False).stderr
-        shell(blocks(PAGE, "A disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
+        shell(blocks(TROUBLESHOOTING, "Disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
         repair()
         await_condition("a put", lambda: writable(cluster))
 
@@ -158,7 +159,7 @@ def assert_has_data(member):
 def replace(member):
     """Follows the steps for --initial-cluster."""
     cluster = member.cluster
-    script = re.sub(r" c\b", " " + member.name, blocks(PAGE, "A disk is lost")[0])
+    script = re.sub(r" c\b", " " + member.name, blocks(PAGE, "Replace a lost disk")[0])
     cluster.leader(but=[member])
     shell(
         script.replace("http://10.0.0.3:2380", member.peer_url),

@@ -289,10 +289,10 @@ def test_each_rule_has_a_case_for_firing_and_one_for_silence():
 
 def test_each_rule_links_to_its_section():
     page = (ROOT / "docs/operate/troubleshooting.md").read_text()
-    assert set(re.findall(r"^## (Kvd\w+)$", page, re.M)) == set(RULES)
+    assert set(re.findall(r"^### (Kvd\w+)$", page, re.M)) == set(RULES)
     for name, rule in RULES.items():
         assert rule["annotations"]["runbook_url"] == f"docs/operate/troubleshooting.md#{name.lower()}"
-        assert f"[{name}](#{name.lower()})" in page.split("## ")[0]
+        assert f"[{name}](#{name.lower()})" in page.split("\n## Alerts\n")[1].split("### ")[0]
 
 
 def test_each_rule_reads_only_its_own_job():

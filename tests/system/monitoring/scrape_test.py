@@ -201,7 +201,7 @@ def the_commands_of_the_page_work(cluster):
     page = "".join(
         [
             *blocks("docs/operate/troubleshooting.md", "Alerts"),
-            *blocks("docs/operate/recovery.md", "The store is full"),
+            *blocks("docs/operate/troubleshooting.md", "Store is full: database space exceeded"),
             *blocks("docs/operate/recovery.md", "Members have different data"),
         ]
     ).replace("<revision>", "2")

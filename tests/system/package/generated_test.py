@@ -33,7 +33,7 @@ def printed(program, *arguments):
 
 def test_the_commands_of_the_page_resolve_the_stack_of_a_program_without_symbols(monkeypatch):
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "1")  # The test must run without git.
-    section = (ROOT / "docs/operate/recovery.md").read_text().split("## A member crashes")[1].split("\n## ")[0]
+    section = (ROOT / "docs/operate/troubleshooting.md").read_text().split("### A member crashes")[1].split("\n## ")[0]
     with Cluster(1) as cluster, tempfile.TemporaryDirectory() as work:
         release.Release(BIN, cluster.folder).make_symbols(pathlib.Path(work))
         libraries.copy_programs(BIN, cluster.folder)

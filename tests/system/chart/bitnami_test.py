@@ -110,11 +110,11 @@ def test_the_commands_move_the_data(stack, folder, etcd_program, application, pa
         os.environ["KVCTL_USER"] = f"root:{PASSWORD}"
     pods.tend()
     first.await_log(re.search("kvd-0 logs `(.*?)`", (ROOT / PAGE).read_text())[1])
-    assert "found 0 leases" in follow(*blocks(PAGE, "2. Stop the writes")[1:]).stdout
-    follow(*blocks(PAGE, "3. Copy"))
+    assert "found 0 leases" in follow(*blocks(PAGE, "2. Stop writes")[1:]).stdout
+    follow(*blocks(PAGE, "3. Copy the data"))
     pods.await_members()
-    follow(*blocks(PAGE, "4. Compare"))
+    follow(*blocks(PAGE, "4. Verify the copy"))
     assert pods.kvctl("get", "route", "--rev=2").stdout == "old"
 
     etcd.kvctl("put", "route", "late")
-    assert follow(*blocks(PAGE, "4. Compare"), check=False).returncode == 1
+    assert follow(*blocks(PAGE, "4. Verify the copy"), check=False).returncode == 1

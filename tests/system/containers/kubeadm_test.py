@@ -24,12 +24,12 @@ def page(heading):
 
 
 def image_settings():
-    return yaml.safe_load(page("Name the image")[0])["etcd"]["local"]
+    return yaml.safe_load(page("Configure kubeadm")[0])["etcd"]["local"]
 
 
 def enter(node, block):
     """Runs the block in a terminal that is prepared as the page says. Its loops have no limit, so this sets one."""
-    (node.disk / "root/step").write_text(page("Before a move")[0] + block)
+    (node.disk / "root/step").write_text(page("Prepare for the migration")[0] + block)
     return node.run("timeout 600 bash -e step")
 
 
@@ -146,8 +146,8 @@ def test_a_single_node_moves_from_etcd(new_nodes, record_property):
     (node,) = nodes = new_nodes(1, OLD, with_etcd=True)
     node.create_cluster()
     workload = Workload(node)
-    enter(node, page("Before a move")[1])
-    move, undo = page("Move a single node")
+    enter(node, page("Prepare for the migration")[1])
+    move, undo = page("Migrate a single node")
 
     # With a second member, kvd must refuse the directory.
     added = enter(node, "kvctl member add other --learner --peer-urls=https://10.0.0.2:2380 -w json")
@@ -173,10 +173,12 @@ def test_a_single_node_moves_from_etcd(new_nodes, record_property):
 
 def copy_and_stop_etcd(nodes):
     """Takes steps 1 to 4 of the move. Returns the time at which the pause began."""
-    follow, stop_api, stop_etcd = page("Move several nodes")[:3]
+    follow, stop_api, stop_etcd = page("Migrate multiple nodes")[:3]
     for node in nodes:  # A kubelet stops no pod until it has listed its pods at an API server.
         node.kubectl(f"wait -n kube-system pod/etcd-{node.name} --for=condition=Ready")
-    (nodes[0].disk / "root/follow").write_text(f"exec &>/root/follow.log\n{page('Before a move')[0]}exec {follow}")
+    (nodes[0].disk / "root/follow").write_text(
+        f"exec &>/root/follow.log\n{page('Prepare for the migration')[0]}exec {follow}"
+    )
     nodes[0].run("rm -f follow.log; systemd-run --unit=follow bash /root/follow")
     nodes[0].repeat("cat follow.log; grep -E ', [0-9]{1,2} behind' follow.log")
     began = time.monotonic()
@@ -188,7 +190,7 @@ def copy_and_stop_etcd(nodes):
 
 
 def go_back(nodes):
-    stop_api, save, restore, start = page("Go back to etcd")
+    stop_api, save, restore, start = page("Roll back to etcd")
     enter_on_all(nodes, stop_api)
     enter(nodes[0], save)
     for node in nodes[1:]:
@@ -207,7 +209,7 @@ def test_three_nodes_move_from_etcd_and_back(new_nodes, record_property):
     workload = Workload(first)
     for node in others:
         node.join(first)
-    start, undo, add = page("Move several nodes")[3:]
+    start, undo, add = page("Migrate multiple nodes")[3:]
 
     # The operator gives up the first attempt.
     copy_and_stop_etcd(nodes)

@@ -1,7 +1,7 @@
 """Moves the store of a running control plane from etcd to kvd and back, under load and without kubeadm.
 
-The steps are those of "Move several nodes" in docs/migrate/kubernetes-control-plane.md. But kvd runs under its own name, so this test
-adds the members and converts the backup itself. containers/kubeadm_test.py runs the commands of the page.
+The steps are those of "Migrate multiple nodes" in docs/migrate/kubernetes-control-plane.md. But kvd runs under its own name,
+so this test adds the members and converts the backup itself. containers/kubeadm_test.py runs the commands of the page.
 One etcd without TLS and one kube-apiserver must be processes of this machine that nothing restarts.
 """
 

@@ -1,4 +1,4 @@
-"""Tests kvd under the name etcd, and on the data directories of etcd (docs/migrate/drop-in.md).
+"""Tests kvd under the name etcd, and on the data directories of etcd (docs/migrate/from-etcd.md).
 
 files/conversions.tar.xz has directories of each etcd from 3.4 to 3.7. As a program (with PYTHONPATH=tests), this
 file records them again. That needs each etcd and etcdutl in PATH, and etcdctl 3.4.
@@ -337,7 +337,7 @@ def test_genuine_etcd_repairs_a_refused_directory_and_fails_on_a_converted_one(r
     member.stop()
     cluster.program = etcd
     assert "not a directory" in refusal(member)
-    run("sh", "-ec", blocks("docs/migrate/drop-in.md", "Go back to etcd")[-1], cwd=member.data_dir)
+    run("sh", "-ec", blocks("docs/migrate/from-etcd.md", "Undo a drop-in conversion")[-1], cwd=member.data_dir)
     (member.data_dir / "proxy").touch()  # This file stops etcd during a conversion.
     assert "member and proxy" in refusal(member)
     (member.data_dir / "proxy").unlink()

@@ -1,4 +1,4 @@
-"""Measures three members of kvd that are far apart, and prints the figures of docs/operate/sites.md.
+"""Measures three members of kvd that are far apart, and prints the figures of docs/operate/high-availability.md.
 
 Takes about two minutes.
 """

@@ -1,5 +1,5 @@
-"""Follows docs/operate/kubernetes-site-failover.md. Two namespaces stand in for the two clusters, and S3 is an 80 ms round trip
-away. The printed commands only get other namespaces, URL and cluster IDs, and a shorter timeout."""
+"""Follows docs/operate/site-failover.md#on-kubernetes. Two namespaces stand in for the two clusters, and S3 is an 80 ms
+round trip away. The printed commands only get other namespaces, URL and cluster IDs, and a shorter timeout."""
 
 import base64
 import json
@@ -32,7 +32,7 @@ pytestmark = [
     pytest.mark.xdist_group("k8s"),
 ]
 
-PAGE = "docs/operate/kubernetes-site-failover.md"
+PAGE = "docs/operate/site-failover.md"
 MAY_LOSE = 10 + 2  # Seconds: the default backup interval, and the time for an upload.
 
 
@@ -117,7 +117,7 @@ class Runbook:
         return sh("timeout", timeout, "bash", "-ec", f"{setup}\n{commands}", check=check)
 
     def set_up(self):
-        values, install, verify = blocks(PAGE, "Set up the sites")
+        values, install, verify = blocks(PAGE, "Set up the clusters")
         values = yaml.safe_load(values)
         values["backup"] |= {"url": self.url, "privateCa": True}
         (self.folder / "values.yaml").write_text(self.east.values(values | {"extraEnv": NO_INSTANCE_ROLE}))
@@ -148,7 +148,7 @@ class Runbook:
         self.run(verify)
 
     def last_cluster(self):
-        return self.run(blocks(PAGE, "Fail over")[1]).stdout.splitlines()[-1].split()[0]
+        return self.run(blocks(PAGE, "Fail over to the second cluster")[1]).stdout.splitlines()[-1].split()[0]
 
 
 def monitor(stack, site):
@@ -181,7 +181,7 @@ def restore(sites, site, swapped=False):
     cluster_id = sites.last_cluster()
     writer = Writer(site, f"{site.namespace}-")
     try:
-        sites.run(blocks(PAGE, "Fail over")[2], cluster_id, swapped)
+        sites.run(blocks(PAGE, "Fail over to the second cluster")[2], cluster_id, swapped)
         writer.await_more(3)
     except BaseException:
         writer.stop()
@@ -201,10 +201,10 @@ def return_unfenced(sites, old_id):
         )
     await_said(east, ["kvd-0"], "all writes")
     east.await_put("still-serving")
-    sites.run(blocks(PAGE, "Fail over")[0])
+    sites.run(blocks(PAGE, "Fail over to the second cluster")[0])
     assert not east.pods() and not east.put("fenced")
-    credentials = blocks(PAGE, "Fail over")[1].splitlines()[0]
-    sites.run(credentials + "\n" + blocks(PAGE, "If the old site ran after the failover")[0], old_id)
+    credentials = blocks(PAGE, "Fail over to the second cluster")[1].splitlines()[0]
+    sites.run(credentials + "\n" + blocks(PAGE, "Resolve a split brain")[0], old_id)
     lines = (sites.folder / "east.jsonl").read_text().splitlines()
     return {base64.b64decode(json.loads(line)["key"]).decode().removeprefix("/shop/") for line in lines}
 
@@ -212,7 +212,9 @@ def return_unfenced(sites, old_id):
 def restore_onto_old_volumes(sites):
     """The operator has uninstalled the east's release but kept its volumes, which the page's check must reveal."""
     sites.east.uninstall()
-    result = sites.run(blocks(PAGE, "Fail over")[2], sites.last_cluster(), swapped=True, check=False)
+    result = sites.run(
+        blocks(PAGE, "Fail over to the second cluster")[2], sites.last_cluster(), swapped=True, check=False
+    )
     assert result.returncode != 0 and "STATUS: deployed" in result.stdout, result
     sites.east.await_put("on-old-volumes")
     assert "split-brain" in sites.east.keys()
@@ -221,8 +223,8 @@ def restore_onto_old_volumes(sites):
 def test_fail_over_to_another_cluster_and_back(stack, folder, options, report, monkeypatch):
     sites = Runbook(stack, folder, options)
     east, west = sites.east, sites.west
-    fence, _, _, end_restore = blocks(PAGE, "Fail over")
-    (remove,) = blocks(PAGE, "Bring the old site back")
+    fence, _, _, end_restore = blocks(PAGE, "Fail over to the second cluster")
+    (remove,) = blocks(PAGE, "Remove the old release")
     monkeypatch.setenv("KVCTL_CACERT", str(sites.ca.cert))
     sites.set_up()
     write_secret(west, "kvd-root-password", password="west-password")  # The sites' Secrets have drifted apart.
@@ -247,13 +249,13 @@ def test_fail_over_to_another_cluster_and_back(stack, folder, options, report, m
         sites.run(remove)
         sites.link.flowing.clear()
         writer.await_more(3)
-    waited = sites.run(*blocks(PAGE, "Fail back"), check=False, timeout=5)
+    waited = sites.run(*blocks(PAGE, "Fail back to the first cluster"), check=False, timeout=5)
     assert waited.returncode == 124, f"the failback didn't wait for the stalled upload: {waited}"
     sites.link.flowing.set()
 
     # The old east's forked backup is still in the bucket, so the restore has two clusters to choose from.
     began = time.monotonic()
-    sites.run(*blocks(PAGE, "Fail back"))
+    sites.run(*blocks(PAGE, "Fail back to the first cluster"))
     sites.run(fence, swapped=True)
     assert not west.put("fenced")
     _, last_writer, first_write = restore(sites, east, swapped=True)
@@ -267,7 +269,7 @@ def test_fail_over_to_another_cluster_and_back(stack, folder, options, report, m
     east.await_root_password("root-password", invalid="west-password")
 
     await_kvctl(east, "kvd-0", "status")
-    sites.run(f"{blocks(PAGE, 'Set up the sites')[2].strip()} --cluster-id {sites.last_cluster()}")
+    sites.run(f"{blocks(PAGE, 'Set up the clusters')[2].strip()} --cluster-id {sites.last_cluster()}")
     report(
         f"lost {len(lost)} of {len(before)} writes, of the last {seconds:.1f} s",
         f"failover: {failover}",

@@ -1,6 +1,6 @@
 """Runs two test suites that other projects wrote against kvd's HTTP/2 and gRPC code. go.mod pins their versions.
 
-docs/design/decisions.md cites the results, so update it if they change.
+docs/design/architecture.md cites the results, so update it if they change.
 """
 
 import pathlib

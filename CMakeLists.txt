@@ -1,7 +1,7 @@
 cmake_minimum_required(VERSION 3.25)
 project(kvd VERSION 0.3.0 LANGUAGES CXX)
 
-# A project that includes this one gets only the client, and installs nothing of it. See docs/develop/cpp.md.
+# A project that includes this one gets only the client, and installs nothing of it. See docs/develop/clients.md#c-client.
 string(COMPARE NOTEQUAL "${PROJECT_SOURCE_DIR}" "${CMAKE_SOURCE_DIR}" included)
 option(KVD_CLIENT_ONLY "Build only the library kvd::client." ${included})
 option(KVD_INSTALL_CLIENT "Install kvd::client, its headers and the .proto files." ${PROJECT_IS_TOP_LEVEL})

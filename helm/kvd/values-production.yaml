@@ -15,7 +15,7 @@ resources:
   limits: {memory: 4Gi}
 # A stopping member waits up to 10 minutes for the others to have a quorum without it.
 config: {shutdown-guard-max-wait: 600s}
-# For a continuous backup (docs/operate/kubernetes-backups.md), add:
+# For a continuous backup (docs/operate/kubernetes-recovery.md#enable-backups), add:
 # backup: {url: "s3://bucket/kvd", secretName: kvd-backup}
 # With the Prometheus operator, add:
 # metrics: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}

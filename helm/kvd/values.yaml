@@ -181,7 +181,7 @@ containerSecurityContext:
 
 ## Backup and recovery
 
-# -- Continuous backup; see docs/operate/kubernetes-backups.md.
+# -- Continuous backup; see docs/operate/kubernetes-recovery.md#enable-backups.
 backup:
   # -- Where to back up: `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`, or `file:///path` on a
   # volume in extraVolumeMounts that all pods share.

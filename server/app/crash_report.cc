@@ -132,7 +132,7 @@ void OnCrash(int number, siginfo_t* info, void*) {
   // An si_code of 0 or less means that the signal came from kill() or a similar call.
   if (info->si_code <= 0 && info->si_pid != getpid())
     summary.Append("another process has sent the signal; ");
-  summary.Append("see 'A member crashes' in docs/operate/recovery.md");
+  summary.Append("see 'A member crashes' in docs/operate/troubleshooting.md");
   summary.Write();
 
   std::array<void*, kFramesMax> frames{};

@@ -2,7 +2,7 @@
 //
 // The report contains only code addresses, because registers and the fault address could reveal
 // keys or secrets. The original signal then terminates the process, even if a log output blocks.
-// docs/operate/recovery.md explains how to symbolize the addresses.
+// docs/operate/troubleshooting.md explains how to symbolize the addresses.
 //
 // Abseil's handler is unsuitable because it needs frame pointers and prints absolute addresses,
 // which cannot be symbolized for a stripped binary that was loaded at a random address.

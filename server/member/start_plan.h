@@ -1,5 +1,5 @@
 // Pure functions that decide what to do with the data directory at startup. Startup executes the
-// resulting plan, and `kvd --dry-run` prints it. See docs/operate/startup.md for a diagram.
+// resulting plan, and `kvd --dry-run` prints it. See docs/operate/cluster.md#startup-sequence.
 //
 // Two invariants hold for every input. A plan to exit or halt changes no data. Files supplied by an
 // operator are deleted only after the member has been created from them.

@@ -27,7 +27,7 @@ constexpr char kEtcdWal[] = "/member/wal";
 constexpr char kEtcdDatabase[] = "/member/snap/db";
 constexpr std::string_view kGuardText =
     "kvd uses this data directory. This file stops etcd, which would start with missing data.\n"
-    "To go back to etcd, see \"Run kvd in etcd's place\" in the documentation of kvd.\n";
+    "To go back to etcd, see \"Migrate from etcd\" in the documentation of kvd.\n";
 
 // Returns how many of `names` exist in `dir`.
 absl::StatusOr<int> CountFiles(rocksdb::Env* env, const std::string& dir,

@@ -52,8 +52,7 @@ class ObjectStore {
 bool IsObjectStoreUrl(std::string_view text);
 
 // Validates the URL and the AWS_ variables in `environment` (docs/operate/backup.md) without any
-// I/O. Once
-// `*cancelled` is true, calls on the store fail quickly. `cancelled` may be null.
+// I/O. Once `*cancelled` is true, calls on the store fail quickly. `cancelled` may be null.
 absl::StatusOr<std::unique_ptr<ObjectStore>> OpenObjectStore(std::string_view url,
                                                              const Variables& environment,
                                                              const std::atomic<bool>* cancelled);

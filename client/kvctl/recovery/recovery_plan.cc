@@ -606,8 +606,7 @@ class RecoveryPlanner {
       Step("stop all members, and move their data directories away");
       Step(
           "if you have a snapshot that is new enough, restore it as docs/operate/backup.md says, "
-          "and stop "
-          "here");
+          "and stop here");
       Step("otherwise start a new cluster; if the old one had users, create and enable them first");
       Step(
           "run \"kvctl import FILE\" for each export, in the order above; an older export may "

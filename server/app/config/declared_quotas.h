@@ -1,4 +1,5 @@
-// Parses the setting `quotas`: a YAML map from prefixes to their limits (docs/reference/quotas.md).
+// Parses the setting `quotas`: a YAML map from prefixes to their limits
+// (docs/reference/limits.md#quotas).
 #pragma once
 
 #include <string_view>

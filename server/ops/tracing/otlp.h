@@ -1,5 +1,5 @@
 // Turns requests into spans of the OpenTelemetry protocol (OTLP): one span for each request, and a
-// child for each of its phases. docs/operate/tracing.md lists the attributes.
+// child for each of its phases. docs/operate/monitoring.md#tracing lists the attributes.
 #pragma once
 
 #include <cstdint>

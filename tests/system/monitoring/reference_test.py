@@ -21,7 +21,7 @@ INTRODUCTION = """\
 <!-- Generated. Change server/api/admin/metrics.cc, build, and run: KVD_REWRITE=1 pytest tests/system/monitoring/reference_test.py -->
 
 Each member serves these metrics at `/metrics`, on its admin port and on its client port. The
-[alerts and the dashboard](../operate/troubleshooting.md) use them.
+[alerts and the dashboard](../operate/monitoring.md#set-up-prometheus-and-grafana) use them.
 
 Labels name a member by its ID in hex digits, as `kvctl member list` prints it. A metric without a unit is a
 count, an index or a flag. Some series appear only after their first event.

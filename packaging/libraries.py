@@ -108,6 +108,7 @@ def bill_of_materials(binaries, version, work):
         "syft", "scan", "dir:.", "--source-name=kvd", f"--source-version={version}", "--output=cyclonedx-json@1.5",
         "--override-default-catalogers=dpkg-db-cataloger", cwd=work,
         env=os.environ | {"SYFT_CHECK_FOR_APP_UPDATE": "false", "SYFT_FILE_METADATA_SELECTION": "none"}))
+    document["metadata"]["component"]["type"] = "application"
     # These two optional fields would differ between builds of one commit.
     del document["serialNumber"], document["metadata"]["timestamp"]
     return document

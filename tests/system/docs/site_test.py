@@ -18,6 +18,18 @@ pytestmark = [
     pytest.mark.skipif(not MKDOCS.exists(), reason="MkDocs is missing; ./dev docs installs it"),
 ]
 
+# What people search for, and the page that must be among the first three results.
+SEARCHES = {
+    "failover": "operate/high-availability",
+    "backup": "operate/backup",
+    "restore": "operate/backup",
+    "authentication": "operate/security",
+    "TLS": "operate/security",
+    "upgrade": "operate/upgrade",
+    "compare-and-swap": "develop/concepts",
+    "database space exceeded": "operate/troubleshooting",
+}
+
 
 def build(root, site):
     return subprocess.run([MKDOCS, "build", "--site-dir", site], cwd=root, capture_output=True, text=True)
@@ -70,6 +82,14 @@ def test_tabs_search_and_reference_need_no_other_host(folder, stack):
     for word in "Quickstart", "GitOps", "mTLS", "LoadBalancer":
         browser.get(f"{site}/docs/operate/upgrade.html?q={word.lower()}")
         await_text(".md-search-result :is(h1, h2)", word)
+
+    for query, page in SEARCHES.items():
+        browser.get(f"{site}/index.html?q={query}")
+        script = "return [...document.querySelectorAll('.md-search-result__item > a:first-child')].map(a => a.href)"
+        await_text(".md-search-result__meta", "matching document")
+        await_condition(f"results for {query}", lambda: bool(browser.execute_script(script)))
+        first = browser.execute_script(script)[:3]
+        assert any(f"/docs/{page}.html" in link for link in first), f"{query}: {first}"
 
     browser.get(f"{site}/reference/index.html")
     browser.find_element("link text", "kvd::Lock").click()

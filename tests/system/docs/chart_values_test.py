@@ -18,7 +18,7 @@ INTRODUCTION = """\
 <!-- Generated. Change helm/kvd/values.yaml, and run: KVD_REWRITE=1 pytest tests/system/docs/chart_values_test.py -->
 
 These are the settings of the [Helm chart](../../helm/kvd/README.md). Put the ones that you change into
-[a values file](../operate/kubernetes.md#change-a-value); any other [kvd flag](flags.md) goes under `config`.
+[a values file](../operate/kubernetes.md#change-settings); any other [kvd flag](flags.md) goes under `config`.
 `<name>` stands for the name of the chart's objects, which is `kvd` for a release named `kvd`.
 """
 TABLE = "\n{}\n\n| value | default | meaning |\n|---|---|---|\n"

@@ -44,7 +44,7 @@ class File:
 
     def markdown(self):
         yield f"## {self.descriptor.service[0].name}"
-        yield f"Defined in [{self.name}](../proto/{self.name})."
+        yield f"Defined in [{self.name}](../../proto/{self.name})."
         yield prose(self.comment(6, 0))
         for method, comment in self.methods():
             assert METHOD_COMMENT.fullmatch(comment), f"the comment of {method.name} needs `Errors:` and `Retry:`"

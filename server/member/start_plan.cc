@@ -428,9 +428,10 @@ StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
     return RefusePermanently(config.storage.configured_dir() +
                              " has data of etcd; remove --restore-from, or use an empty directory");
   }
-  if (facts.has_etcd_data)
+  if (facts.has_etcd_data) {
     return {Step::kConvert,
             "converting the data of etcd: data-dir=" + config.storage.configured_dir()};
+  }
   if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
   if (const absl::Status fits = CheckIdentity(facts, config); !fits.ok())
     return CannotUse(fits, config);
@@ -530,9 +531,10 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
   const std::vector<recovery::Backup> candidates = recovery::RestoreCandidates(ToApi(seen));
   if (candidates.size() != 1 || !candidates.front().complete()) {
     std::vector<std::string> described;
-    for (const recovery::Backup& end : candidates)
+    for (const recovery::Backup& end : candidates) {
       described.push_back(recovery::DescribeBackup(end) +
                           (end.complete() ? "" : " with missing objects"));
+    }
     return WaitBesideBackup(
         fmt::format("{} has no single unbroken history, so it is unclear which state there is the "
                     "newest: {}",

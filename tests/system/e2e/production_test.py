@@ -163,12 +163,14 @@ def test_pods_get_advice_on_nodes_and_on_values_that_the_chart_has(folder):
         found = advice(pods)
     assert found["machines"].startswith("2 voters run on the node a.example;")
     values = yaml.safe_load((ROOT / "helm/kvd/values.yaml").read_text())
+    template = (ROOT / "helm/kvd/templates/_config.tpl").read_text()
+    free_flags = re.search(r'(?s)define "kvd.freeSettings".*?(\[.*?\])', template)[1]
     for topic in "voters", "machines", "peers", "login", "compaction", "backup", "backup-key", "tls":
         assert "--" not in found[topic]
-        group = values
-        for key in re.search(r"the chart's value ([\w.]+)", found[topic])[1].split("."):
+        group = values | {"config": yaml.safe_load(free_flags)}
+        for key in re.search(r"the chart's value ([\w.-]+)", found[topic])[1].split("."):
             assert key in group, found[topic]
-            group = group[key]
+            group = group[key] if isinstance(group, dict) else None
 
 
 @pytest.mark.usefixtures("s3_credentials")

@@ -15,10 +15,17 @@
 {{- if lt $election (mul 5 $heartbeat) -}}
 {{- fail (printf "config.election-timeout=%d must be at least 5 times config.heartbeat-interval=%d" $election $heartbeat) -}}
 {{- end -}}
-{{- $quota := get $flags "quota-backend-bytes" | int64 -}}
-{{- if and $quota (lt $quota 1048576) -}}
-{{- fail (printf "config.quota-backend-bytes is only %d bytes, which would stop all writes; give it a unit, such as 4Gi, and make it at least 1Mi" $quota) -}}
+{{- /* kvd accepts most of these sizes, so a forgotten unit would roll out to all pods and stop all writes. */ -}}
+{{- range $flag, $minimum := dict "quota-backend-bytes" "1Mi" "memory-bytes" "32Mi" "max-request-bytes" "1Ki" "max-key-bytes" "64" -}}
+{{- $bytes := get $flags $flag | int64 -}}
+{{- if and $bytes (lt $bytes (include "kvd.bytes" $minimum | int64)) -}}
+{{- fail (printf "config.%s is only %d bytes, but the minimum is %s; add a unit such as Ki, Mi or Gi" $flag $bytes $minimum) -}}
 {{- end -}}
+{{- end -}}
+{{- if gt (include "kvd.gracePeriod" . | int64) 86400 -}}
+{{- fail "config.shutdown-guard-max-wait, shutdown-delay and shutdown-drain-timeout add up to more than a day, and each pod could take that long to stop; reduce them" -}}
+{{- end -}}
+{{- $quota := get $flags "quota-backend-bytes" | int64 -}}
 {{- if and $quota $v.persistence.enabled (gt (add (mul 2 $quota) 1073741824) (include "kvd.bytes" $v.persistence.size | int64)) -}}
 {{- fail (printf "config.quota-backend-bytes=%d needs a volume of at least twice that size plus 1Gi, but persistence.size=%v; increase the volume or reduce the quota" $quota $v.persistence.size) -}}
 {{- end -}}

@@ -625,7 +625,7 @@ def test_every_setting_is_a_flag_of_kvd():
 
 def test_every_flag_of_kvd_can_be_set_in_one_place():
     examples = {fact[2:]: other for _, other, fact in REMOVED.values() if fact.startswith("--")}
-    examples |= {"auto-compaction-mode": "periodic", "leader-priority": "kvd-0=2"}
+    examples |= {"auto-compaction-mode": "periodic", "leader-priority": "kvd-0=2", "memory-bytes": 2**30}
     defaults = settings_of(render())
     for flag in sorted(flags_of_kvd()):
         value = examples.get(flag, 2048 if flag.endswith("-bytes") else "1s")

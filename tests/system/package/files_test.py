@@ -22,7 +22,8 @@ def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_lice
     components = json.loads(next(DIST.glob("*.cdx.json")).read_text())["components"]
     listed = {each["name"]: each for each in components if each["type"] == "library"}
     for name in "libc6", "librocksdb-dev", "libjemalloc-dev":
-        assert listed[name]["purl"].startswith(f"pkg:deb/debian/{name}@") and listed[name]["licenses"]
+        assert listed[name]["purl"].startswith(f"pkg:deb/debian/{name}@")
+    assert [name for name, each in listed.items() if not each.get("licenses")] == []
 
 
 def test_one_member_from_installation_to_purge():

@@ -1,4 +1,4 @@
-"""Tests that kvd restores by itself only along one unbroken history (docs/operate/backup.md)."""
+"""Tests that kvd restores automatically only along one unbroken history (docs/operate/backup.md)."""
 
 import json
 import re

@@ -291,7 +291,7 @@ def test_paths_in_comments_exist():
 # hold of the state machine, which can apply entries and install snapshots.
 READ_ONLY_FOLDERS = ("server/api/", "server/kv/watch/", "server/ops/monitor/")
 MACHINE_HEADER = "server/kv/kv_state_machine.h"
-MACHINE_CLASS = re.compile(r"\b(KvMachine|StateMachine)\b")
+MACHINE_CLASS = re.compile(r"\b(KvStateMachine|StateMachine)\b")
 
 
 def reaching_the_machine(files):
@@ -314,12 +314,12 @@ def test_the_read_only_rule_finds_each_way_to_the_state_machine():
     bad = {
         "server/api/direct.cc": '#include "server/kv/kv_state_machine.h"',
         "server/kv/watch/indirect.cc": '#include "server/kv/helper.h"',
-        "server/ops/monitor/declared.h": "class KvMachine;",
+        "server/ops/monitor/declared.h": "class KvStateMachine;",
         "server/api/by_interface.h": "StateMachine* machine = nullptr;",
     }
     good = {
         "server/kv/helper.h": '#include "server/kv/kv_state_machine.h"',
-        "server/api/reader.cc": '#include "server/kv/kv_store.h"  // KvMachine writes to it.',
+        "server/api/reader.cc": '#include "server/kv/kv_store.h"  // KvStateMachine writes to it.',
     }
     assert reaching_the_machine(bad | good) == list(bad)
 
@@ -332,4 +332,4 @@ def test_services_cannot_reach_the_state_machine():
     }
     assert MACHINE_HEADER in files
     assert all((ROOT / folder).is_dir() for folder in READ_ONLY_FOLDERS)
-    assert not reaching_the_machine(files), "use KvStore or KvBackend instead of KvMachine"
+    assert not reaching_the_machine(files), "use KvStore or KvBackend instead of KvStateMachine"

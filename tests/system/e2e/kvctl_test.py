@@ -37,9 +37,16 @@ def kvctl_in_path(monkeypatch):
     monkeypatch.setenv("PATH", str(BIN), prepend=os.pathsep)
 
 
-@pytest.fixture(params=["kvd", pytest.param("etcd", marks=pytest.mark.no_sanitizers)])
+ETCD = pytest.param("etcd", marks=pytest.mark.no_sanitizers)
+
+
+@pytest.fixture(params=["kvd", ETCD])
 def server(request):
     return KVD if request.param == "kvd" else require_program("etcd", "3.7")
+
+
+# A core test must not need etcd, so only its run against kvd gets the marker.
+core_with_kvd = pytest.mark.parametrize("server", [pytest.param("kvd", marks=pytest.mark.core), ETCD], indirect=True)
 
 
 class Cli:
@@ -556,7 +563,7 @@ def test_every_command_takes_json(cli, new_cluster):
         assert cli.objects(*command.split()), command
 
 
-@pytest.mark.core
+@core_with_kvd
 def test_get_prints_only_the_value_and_fails_for_a_missing_key(session):
     session.put({"/g/a": "1", "/g/b": "two\n"})
     assert [session.out("get", key) for key in ("/g/a", "/g/b")] == ["1", "two\n"]
@@ -576,7 +583,7 @@ def test_get_prints_only_the_value_and_fails_for_a_missing_key(session):
     assert json.loads(session.out("get", "/g/a", "-o", "json"))["count"] == 1
 
 
-@pytest.mark.core
+@core_with_kvd
 def test_conditions_and_ttls(session):
     assert session.out("put", "/cas/k", "1", "--if-absent", "--ttl=10m") == "OK\n"
     revision = session.objects("get", "/cas/k")[0]["kvs"][0]["mod_revision"]
@@ -596,7 +603,7 @@ def test_conditions_and_ttls(session):
     assert session.objects("lease", "grant", "5m")[0]["TTL"] == 300
 
 
-@pytest.mark.core
+@core_with_kvd
 def test_lists_have_tables(session):
     lease = session.grant()
     session.run_kvctl("user", "add", "ann", "--no-password")

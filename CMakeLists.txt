@@ -89,6 +89,8 @@ endif()
 
 add_compile_options(-pthread -fstack-protector-strong)
 add_link_options(LINKER:-z,relro,-z,now)
+# Keep the checkout's location out of __FILE__ and the debug information, so that builds are reproducible.
+add_compile_options($<$<CONFIG:Release>:-ffile-prefix-map=${PROJECT_SOURCE_DIR}=.>)
 if(KVD_SIMULATION)
   add_compile_definitions(KVD_SIM=1)
 endif()

@@ -121,6 +121,8 @@ class Release:
         # A packaged chart is a tar archive of its folder. Debian has no helm, which would make the same.
         ignored = (ROOT / "helm/kvd/.helmignore").read_text().split()
         shutil.copytree(ROOT / "helm/kvd", work, ignore=shutil.ignore_patterns(*ignored), dirs_exist_ok=True)
+        for path in work.rglob("*"):  # The checkout's permissions depend on the umask of whoever cloned it.
+            path.chmod(0o755 if path.is_dir() else 0o644)
         self.pack(work, f"kvd-{self.version}.tgz", prefix="kvd/")
 
     def make_bill_of_materials(self, work):

@@ -15,7 +15,7 @@ from kvdtest.damage import await_sound, fill, flip, follower_of, gauge
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.members import identity, joiners
 
-pytestmark = [pytest.mark.long, pytest.mark.damage]
+pytestmark = [pytest.mark.long, pytest.mark.corruption]
 
 
 def middle(path):

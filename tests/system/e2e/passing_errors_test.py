@@ -68,7 +68,7 @@ def test_all_io_fails_for_a_while(stack):
 
 
 @pytest.mark.long
-@pytest.mark.damage
+@pytest.mark.corruption
 @pytest.mark.parametrize(
     ("paths", "restarts"),
     [("/data/", False), ("/member/log/", True), ("/member/state-", False)],
@@ -95,7 +95,7 @@ def test_a_member_waits_out_a_long_outage_of_its_disk(stack, paths, restarts):
 
 
 @pytest.mark.long
-@pytest.mark.damage
+@pytest.mark.corruption
 def test_a_table_that_stays_unreadable_on_a_working_disk_is_replaced(new_cluster):
     cluster = new_cluster(flags=["--scrub-interval=1s"])
     disks = start_with_disk_faults(cluster)

@@ -12,11 +12,11 @@ import pytest
 
 from kvdtest.certificates import Authority
 from kvdtest.chart.helm import CHART
-from kvdtest.k8s.clients import kvctl
+from kvdtest.k8s.clients import KVCTL, kvctl
 from kvdtest.k8s.commands import await_condition, kubectl_json, sh
 from kvdtest.ports import free_ports
 from kvdtest.printed import blocks
-from kvdtest.s3_servers import Seaweed
+from kvdtest.s3_servers import KEY_ID, SECRET, Seaweed
 
 
 def settle(load, writes=20):
@@ -434,6 +434,17 @@ def s3_server():
         server.endpoint = server.endpoint.replace("127.0.0.1", address)
         server.start()
         yield f"s3://backups/kvd?endpoint=https://{address}:{port}", authority.cert.read_text()
+
+
+def s3_credentials(secret=SECRET):
+    return f"[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {secret}"
+
+
+def backup_values(release, url, ca):
+    """Creates the Secret for a continuous backup to s3_server, and returns the chart values that use it."""
+    entries = {"ca.crt": ca, "keys": sh(KVCTL, "backup", "key").stdout, "credentials": s3_credentials()}
+    release.k("create", "secret", "generic", "kvd-backup", *(f"--from-literal={k}={v}" for k, v in entries.items()))
+    return {"extraEnv": NO_INSTANCE_ROLE, "backup": {"url": url, "secretName": "kvd-backup", "privateCa": True}}
 
 
 def restore_as_the_page_says(release, url, lost):

@@ -7,7 +7,16 @@ import pytest
 from kvdtest.chart.helm import CHART
 from kvdtest.k8s.commands import await_condition, sh
 from kvdtest.k8s.release import image_values
-from kvdtest.k8s.steps import check_secured, create_tls_secret, in_pod, judge, settle
+from kvdtest.k8s.steps import (
+    await_kvctl,
+    backup_values,
+    check_secured,
+    create_tls_secret,
+    in_pod,
+    read_secret,
+    s3_server,
+    settle,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
 
@@ -21,36 +30,67 @@ def await_images(release, *wanted):
     release.ready(len(wanted))
 
 
-def await_upgraded(release):
+def await_upgraded(release, pods=3):
     def finished():
         status = in_pod(release, "kvd-0", "status", "-w", "json", check=False)
         return status.returncode == 0 and not json.loads(status.stdout)["upgrade"]["in_progress"] or status.stdout
 
-    await_images(release, *[release.options.image] * 3)
+    await_images(release, *[release.options.image] * pods)
     await_condition("the end of the upgrade", finished)
 
 
-def test_upgrade_with_a_rollback(baseline, options, release, report):
+def assert_tenant_is_limited(release):
+    for pod in release.pods():
+        in_pod(release, pod, "--user=tenant:secret", "put", "tenant/only", "v")
+        assert (
+            "quota exceeded" in in_pod(release, pod, "--user=tenant:secret", "put", "tenant/2", "v", check=False).stderr
+        )
+
+
+@pytest.mark.needs("weed")
+def test_upgrade_with_a_rollback(baseline, monkeypatch, options, release, report, stack):
+    """The cluster has users, a quota, a standby and a continuous backup."""
     old, new = options.baseline_image, options.image
-    release.install(**baseline)
+    url, ca = stack.enter_context(s3_server())
+    values = backup_values(release, url, ca) | {
+        "replicaCount": 4,
+        "config": {"max-voters": 3, "standby-learners": True},
+        "auth": {"enabled": True},
+    }
+    release.install(**baseline, **values)
+    monkeypatch.setenv("KVCTL_USER", f"root:{read_secret(release, 'kvd-root')['password']}")
+    await_kvctl(release, "kvd-0", "user", "add", "tenant:secret", "--prefix=tenant/")
+    in_pod(release, "kvd-0", "quota", "set", "tenant/", "--keys=1")
     cluster, ids = release.cluster_id(), release.ids()
+
+    def check(*images):
+        await_images(release, *images)
+        settle(load)
+        assert_tenant_is_limited(release)
+
     with release.load() as load:
-        settle(load)
-        release.install(updateStrategy={"partition": 1})
-        await_images(release, old, new, new)
-        settle(load)
+        check(old, old, old, old)
+        release.install(**values, updateStrategy={"partition": 1})
+        check(old, new, new, new)
         sh(release.helm, "rollback", "kvd", "-n", release.namespace, "--wait")
-        await_images(release, old, old, old)
-        settle(load)
-        release.install(updateStrategy={"partition": 1})
-        await_images(release, old, new, new)
+        check(old, old, old, old)
+        release.install(**values, updateStrategy={"partition": 1})
+        check(old, new, new, new)
         release.k("delete", "pod", "kvd-0")  # The old release must start with the settings of the new chart.
-        await_images(release, old, new, new)
-        release.install()
-        await_upgraded(release)
-        settle(load)
-    judge(release, load, cluster, 3)
-    assert release.ids() == ids and not release.restarts(), "a member was replaced or has crashed"
+        check(old, new, new, new)
+        release.install(**values)
+        await_upgraded(release, pods=4)
+        check(new, new, new, new)
+    assert not load.faults, "; ".join(load.faults)
+    assert (release.cluster_id(), release.ids()) == (cluster, ids), "the cluster or a member was replaced"
+    assert sum(member.get("isLearner", False) for member in release.members()) == 1 and not release.restarts()
+
+    def backed_up():
+        exported = in_pod(release, "kvd-0", "backup", "export", "--prefix", load.prefix).stdout
+        return len(exported.splitlines()) >= len(load.acknowledged) or "writes are missing"
+
+    await_condition("a backup of the writes under both releases", backed_up)
+    in_pod(release, "kvd-0", "backup", "verify")
     report(load.report())
 
 

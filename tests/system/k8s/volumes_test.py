@@ -16,6 +16,7 @@ from kvdtest.k8s.steps import (
     NO_INSTANCE_ROLE,
     await_plan,
     await_said,
+    backup_values,
     chaos,
     check_keys,
     cordoned,
@@ -29,6 +30,7 @@ from kvdtest.k8s.steps import (
     put_in,
     restore_as_the_page_says,
     restore_first_pod,
+    s3_credentials,
     s3_server,
     settle,
     trouble,
@@ -339,26 +341,16 @@ def test_old_copies_of_volumes(release, report):
 @pytest.mark.needs("weed")
 def test_restore_from_s3(options, report):
     with s3_server() as (url, ca), Release(options, "kvd-from-s3") as release:
-        credentials = f"[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = "
-        release.k(
-            "create",
-            "secret",
-            "generic",
-            "kvd-backup",
-            f"--from-literal=ca.crt={ca}",
-            f"--from-literal=keys={sh(KVCTL, 'backup', 'key').stdout}",
-            f"--from-literal=credentials={credentials}{SECRET}",
-        )
-        release.install(extraEnv=NO_INSTANCE_ROLE, backup={"url": url, "secretName": "kvd-backup", "privateCa": True})
+        release.install(**backup_values(release, url, ca))
         pods, lost = sorted(release.pods()), f"{release.cluster_id():x}"
-        write_secret(release, "kvd-backup", credentials=credentials + "wrong")
+        write_secret(release, "kvd-backup", credentials=s3_credentials("wrong"))
 
         def warns():
             in_pod(release, "kvd-0", "put", "/app/greeting", "hello")
             return "SignatureDoesNotMatch" in in_pod(release, "kvd-0", "status", check=False).stderr
 
         await_condition("a warning about the credentials", warns)
-        write_secret(release, "kvd-backup", credentials=credentials + SECRET)
+        write_secret(release, "kvd-backup", credentials=s3_credentials())
 
         def await_verified(count):
             def verified():

@@ -71,16 +71,20 @@ def assert_tenant_is_limited(cluster, member):
     assert "permission denied" in put("other").stderr
 
 
+def add_tenant(cluster, monkeypatch):
+    cluster.kvctl("user", "add", f"root:{PASSWORD}")
+    cluster.kvctl("auth", "enable")
+    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
+    cluster.kvctl("user", "add", f"tenant:{PASSWORD}", "--prefix=tenant/")
+
+
 def test_no_client_loses_anything_in_an_upgrade_with_a_rollback(monkeypatch, new_cluster):
     cluster = new_cluster(3, ["--bcrypt-cost=4"])
     backup = f"file://{cluster.folder}/backup"
     cluster.flags += flags(backup)
     cluster.program = OLD
-    cluster.start().kvctl("user", "add", f"root:{PASSWORD}")
-    version = await_raised(cluster)
-    cluster.kvctl("auth", "enable")
-    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
-    cluster.kvctl("user", "add", f"tenant:{PASSWORD}", "--prefix=tenant/")
+    version = await_raised(cluster.start())
+    add_tenant(cluster, monkeypatch)
     cluster.kvctl("quota", "set", "tenant/", "--keys=1")
     cluster.kvctl("quota", "set", "moved/", "--keys=1000000")  # Both releases must count the load's keys alike.
     m1, m2, m3 = cluster.members
@@ -166,13 +170,6 @@ def test_snapshots_pass_between_the_releases(new_cluster, sender, receiver):
 
 # 0.3.0 started every cluster at machine version 1, where a lease has no owner. So the owners show
 # under which rules a member has applied an entry.
-
-
-def add_tenant(cluster, monkeypatch):
-    cluster.kvctl("user", "add", f"root:{PASSWORD}")
-    cluster.kvctl("auth", "enable")
-    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
-    cluster.kvctl("user", "add", f"tenant:{PASSWORD}", "--prefix=tenant/")
 
 
 def write_as_tenant(cluster, member):
@@ -329,6 +326,38 @@ def test_the_version_rises_only_while_all_members_run_the_new_release(new_cluste
 
 
 STANDBY_FLAGS = ["--max-voters=3", "--standby-learners"]
+
+
+def test_a_cluster_with_a_standby_is_upgraded_and_rolled_back_under_load(monkeypatch):
+    with joiners(4, flags=[*STANDBY_FLAGS, "--bcrypt-cost=4"]) as cluster:
+        backup = f"file://{cluster.folder}/backup"
+        cluster.flags = [*cluster.flags, *flags(backup)]
+        cluster.program = OLD
+        await_standbys(cluster.start(), 1)
+        version, ids = await_raised(cluster), ids_by_name(cluster)
+        add_tenant(cluster, monkeypatch)
+        cluster.kvctl("quota", "set", "tenant/", "--keys=1")
+        names = voters(cluster)
+        standby, first, second, third = sorted(cluster.members, key=lambda member: member.name in names)
+        load = Workload(cluster, Store(first).token)
+
+        def move(program, *members):
+            for member in members:
+                replace(cluster, member, program)
+                load.await_progress()
+                assert_tenant_is_limited(cluster, member)
+
+        move(NEW, standby, first, second)
+        move(OLD, second, first, standby)
+        move(NEW, first, second, third)
+        assert not raised_above(cluster, version)  # The standby still runs the old release.
+        move(NEW, standby)
+        await_upgrade_status(cluster, machine_version=version + 1, in_progress=False)
+        last = load.finish()
+        await_standbys(cluster, 1)
+        assert ids_by_name(cluster) == ids, "a member was replaced"
+        await_restorable(cluster, revision_of(last))
+        assert_restores(NEW, backup, last)
 
 
 def test_standbys_that_join_under_the_old_release_lose_their_votes_after_the_upgrade():

@@ -100,7 +100,7 @@ Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t s
   KV_CHECK(options_.election_ticks > options_.idle_heartbeat_ticks);
   KV_CHECK(options_.max_inflight_appends >= 1);
   KV_CHECK(applied_ >= log_.base().index && applied_ <= log_.last_index(),
-           "the machine's applied index is not in the log");
+           "the state machine's applied index is not in the log");
   CommitThrough(stored.commit);
   forwarded_.number = random_.Next();
   ResetElectionTimer();
@@ -321,14 +321,14 @@ void Core::Persisted(WriteId id) {
 }
 
 void Core::Applied(Index index) {
-  KV_CHECK(index <= applying_, "the machine applied an entry that was not handed out");
+  KV_CHECK(index <= applying_, "the state machine applied an entry that the core never returned");
   applied_ = std::max(applied_, index);
 }
 
 void Core::DropThrough(Position position) {
   const std::optional<Term> term = log_.TermAt(position.index);
   KV_CHECK(installing_ || !term || *term == position.term,
-           "the machine's state is not of this log");
+           "the state machine does not match the log");
   flushed_ = std::max(flushed_, position.index);
 }
 

@@ -5,35 +5,35 @@ namespace kv::raft {
 std::string_view Describe(ChangeRefusal refusal) {
   switch (refusal) {
     case ChangeRefusal::kNone:
-      return "taken";
+      return "accepted";
     case ChangeRefusal::kNotLeader:
       return "not the leader";
     case ChangeRefusal::kInProgress:
-      return "an earlier change is under way";
+      return "another membership change is in progress";
     case ChangeRefusal::kNotEstablished:
-      return "the leader has not committed an entry of its term yet";
+      return "the leader has not committed an entry in its term yet";
     case ChangeRefusal::kTransferring:
-      return "the leadership is being handed over";
+      return "a leadership transfer is in progress";
     case ChangeRefusal::kNoVoter:
-      return "no voter would be left";
+      return "no voters would remain";
     case ChangeRefusal::kUnknownMember:
       return "not a member";
     case ChangeRefusal::kWasRemoved:
-      return "a removed member's id is never used again";
+      return "a removed member's ID cannot be reused";
     case ChangeRefusal::kNothingChanges:
       return "nothing would change";
     case ChangeRefusal::kInvalid:
-      return "the change contradicts itself or exceeds a limit";
+      return "the change is invalid or exceeds a limit";
     case ChangeRefusal::kTooMany:
       return "too many members";
     case ChangeRefusal::kConfigChanged:
-      return "the members changed in the meantime";
+      return "the membership was changed concurrently";
     case ChangeRefusal::kInactive:
-      return "too few members answer";
+      return "too few members are reachable";
     case ChangeRefusal::kNotCaughtUp:
       return "the member's log is too far behind";
   }
-  return "unknown refusal";
+  return "unknown reason";
 }
 
 }  // namespace kv::raft

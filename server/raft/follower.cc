@@ -142,7 +142,7 @@ void Core::On(MemberId from, SnapshotOffer& offer) {
 void Core::SnapshotInstalled(Position at, Members members) {
   if (replacing_) return StateReplaced(at, std::move(members));
   KV_CHECK(installing_ && snapshot_submitted_ && installing_->at == at,
-           "the core did not request this adoption");
+           "the core did not request this snapshot installation");
   KV_CHECK(!IsLeader() && at.index > commit_);
   installing_.reset();
   if (members.IsJoint()) COVER("raft.snapshot_while_joint");

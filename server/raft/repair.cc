@@ -1,5 +1,5 @@
 // Repair of corrupt members. A corrupt member avoids becoming leader, and a snapshot replaces its
-// state machine while it keeps its log. The idea of recovering damaged data from other members is
+// state machine while it keeps its log. The idea of recovering corrupt data from other members is
 // from Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
 #include <utility>
 
@@ -33,7 +33,8 @@ bool Core::ReplacesOnlyState(const SnapshotOffer& offer) const {
 }
 
 void Core::StateReplaced(Position at, Members members) {
-  KV_CHECK(snapshot_submitted_ && replacing_->at == at, "the core did not request this adoption");
+  KV_CHECK(snapshot_submitted_ && replacing_->at == at,
+           "the core did not request this snapshot installation");
   replacing_.reset();
   applying_ = applied_ = flushed_ = at.index;
   // Corruption may have destroyed the configuration at the log's base. If so, use the snapshot's,

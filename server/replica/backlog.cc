@@ -31,8 +31,8 @@ absl::Status Backlog::Append(const raft::BacklogEntries& kept) {
   }
   // Leave most of the free space to the log and the state.
   if (const uint64_t free = FreeDiskBytes(env_, path_); bytes_ > free / 4) {
-    return ResourceExhausted("{} has {} bytes, and only {} are free on its disk", path_, bytes_,
-                             free);
+    return ResourceExhausted("disk almost full: {} uses {} bytes, and only {} bytes are free",
+                             path_, bytes_, free);
   }
   std::string bytes;
   for (const EntryPtr& entry : kept.entries) {

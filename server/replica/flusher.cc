@@ -110,8 +110,8 @@ void Flusher::ReportSlowFollowers() {
     const uint64_t behind = log.BytesIn(std::min(follower.match, core_.commit()), core_.commit());
     if (behind < options_.raft.max_log_bytes / 4) continue;
     spdlog::warn(
-        "member {:x} is {} bytes behind and waits for its disk; if this message repeats, that disk "
-        "is too slow for the load",
+        "member {:x} is {} bytes behind because it is waiting for its disk; if this warning "
+        "repeats, the disk is too slow for the load",
         follower.id, behind);
     next_slow_report_ = now + kSlowReportInterval;
   }

@@ -27,7 +27,7 @@ const absl::Status& OutcomeUnknown() {
 }
 
 const absl::Status& NotServed() {
-  static const absl::Status status = Unavailable("this member does not serve the request");
+  static const absl::Status status = Unavailable("this member cannot serve the request");
   return status;
 }
 

@@ -81,9 +81,9 @@ std::string DescribeSlowness(const HealthStats& health_stats) {
     return fmt::format("a slow apply loop (entries wait {} ms to be applied or flushed)", ms);
   }
   if (throttled * kThrottlePeriod < kSlowCpu) {
-    return fmt::format("a slow processor (its work waits {} ms)", ms);
+    return fmt::format("a slow CPU (tasks wait {} ms to be scheduled)", ms);
   }
-  return fmt::format("a slow processor (its CPU limit throttles it up to {:.0f} % of the time)",
+  return fmt::format("a slow CPU (throttled by its CPU limit up to {:.0f}% of the time)",
                      100 * throttled);
 }
 

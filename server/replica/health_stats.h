@@ -83,7 +83,7 @@ struct ClusterHealthStats {
   // If this member is much slower than the others and they form a healthy quorum, this explains why
   // clients should prefer them. Otherwise it is empty.
   std::string falls_behind;
-  // Why this member would hand the leadership to another voter if it were the leader, or empty.
+  // Why this member would transfer leadership to another voter if it were the leader, or empty.
   std::string yields_leadership;
   EntryPtr long_entry{};  // An entry that has been applying for over a second, or null.
   std::optional<absl::Duration> clock_skew{};  // See ClusterClock::skew.

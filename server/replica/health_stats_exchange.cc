@@ -320,8 +320,8 @@ void HealthStatsExchange::OnStatusChange(const raft::CoreStatus& status) {
   successor_ = status.successor;
   if (transfer_started) {
     stepping_down_ = !parts_.core.IsDiskHung();
-    if (reason.empty()) reason = "a client asked for it with move-leader";
-    spdlog::info("raft: handing the leadership over to {}, because {}",
+    if (reason.empty()) reason = "a client requested it with move-leader";
+    spdlog::info("raft: transferring leadership to {} because {}",
                  MemberDisplayName(status.members, successor_), reason);
     parts_.board.PublishTransfer({status.term, successor_, std::move(reason)});
   }

@@ -179,10 +179,10 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedCause(const Facts& fac
   // Raft notices the end of a hang only at its next tick, so check that the sync is still running.
   if (facts.disk_hangs && hang.delay >= election_timeout_ &&
       !IsRoutineStall(hang, hung_rounds_, facts)) {
-    return because(Cause::kHungDisk, "has a disk that hangs");
+    return because(Cause::kHungDisk, "has an unresponsive disk");
   }
   if (facts.health != raft::Health::kHealthy)
-    return because(Cause::kCorruption, "has a damaged disk");
+    return because(Cause::kCorruption, "has disk corruption");
   return std::nullopt;
 }
 

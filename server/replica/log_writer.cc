@@ -71,7 +71,7 @@ void LogWriter::CommitQueued() {
 
   if (!updates.empty()) {
     absl::Duration begun = parts_.runtime->Uptime();
-    if (!Succeeded(watermark_->LowerFor(updates), "lowering the log's floor")) return;
+    if (!Succeeded(watermark_->LowerFor(updates), "lowering the log watermark")) return;
     if (!Succeeded(store_->Commit(updates), "writing the log")) return;
     absl::Duration took = parts_.runtime->Uptime() - begun;
     if (parts_.metrics.log_synced) parts_.metrics.log_synced(took, entries, bytes);
@@ -103,7 +103,7 @@ void LogWriter::RaiseWatermarkLater() {
 void LogWriter::RaiseWatermark() {
   if (failed_) return;
   const absl::Duration begun = parts_.runtime->Uptime();
-  Succeeded(watermark_->Raise(commit_, *store_), "writing the log's floor");
+  Succeeded(watermark_->Raise(commit_, *store_), "writing the log watermark");
   meter_.Exclude(parts_.runtime->Uptime() - begun);
 }
 
@@ -112,7 +112,7 @@ void LogWriter::ProbeDisk() {
   loop_->Post([this] {
     loop_->AssertCurrent();
     meter_.Begin();
-    const bool synced = !failed_ && Succeeded(watermark_->Rewrite(), "writing the log's floor");
+    const bool synced = !failed_ && Succeeded(watermark_->Rewrite(), "writing the log watermark");
     meter_.End(synced);
   });
 }
@@ -133,7 +133,7 @@ void LogWriter::DropThrough(Position position, uint64_t bytes_left) {
     if (failed_) return;
     // Store the queued writes first, because the core already counts them as part of the log.
     while (!queued_.empty() && !failed_) CommitQueued();
-    if (!failed_) Succeeded(store_->DropThrough(position), "deleting old entries of the log");
+    if (!failed_) Succeeded(store_->DropThrough(position), "deleting old log entries");
     // Dropped entries occupy the memtables until a flush. A flush also writes the remaining entries
     // to disk, so it is worthwhile only if they are a small part of the memtables.
     if (Memory().write_buffers >= std::max(kBufferBytesKept, kBufferToLiveRatio * bytes_left))
@@ -145,7 +145,7 @@ void LogWriter::SetBaseMembers(Position base, std::string members) {
   loop_->Post([this, base, members = std::move(members)] {
     loop_->AssertCurrent();
     if (!failed_)
-      Succeeded(store_->SetBaseMembers(base, members), "recording the members in the log");
+      Succeeded(store_->SetBaseMembers(base, members), "recording the membership in the log");
   });
 }
 
@@ -159,7 +159,7 @@ void LogWriter::Purge(absl::AnyInvocable<void(std::unique_ptr<PurgePass>) &&> do
 void LogWriter::ReleaseBuffers() {
   loop_->Post([this] {
     loop_->AssertCurrent();
-    if (!failed_) Succeeded(store_->ReleaseBuffers(), "writing the buffers of the log");
+    if (!failed_) Succeeded(store_->ReleaseBuffers(), "flushing the log's write buffers");
   });
 }
 
@@ -177,9 +177,8 @@ bool LogWriter::Succeeded(const absl::Status& status, std::string_view what) {
   if (!status.ok() && !failed_) {
     COVER("replica.log_failed");
     failed_ = true;
-    parts_.fatal(Annotate(
-        status, "disk error: {} failed: {}; writes that were not durable are not acknowledged",
-        what, Describe(status)));
+    parts_.fatal(Annotate(status, "disk error: {} failed: {}; no unsynced write was acknowledged",
+                          what, Describe(status)));
   }
   return !failed_;
 }

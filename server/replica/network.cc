@@ -33,7 +33,7 @@ std::string StaleEvidence(const PeerObservation& known, Index last_index, uint64
         known.by, known.acknowledged);
   }
   if (boot_epoch < known.newest_boot_epoch) {
-    return fmt::format("this is its start {}, but member {:x} has seen start {}", boot_epoch,
+    return fmt::format("its start count is {}, but member {:x} has seen start count {}", boot_epoch,
                        known.by, known.newest_boot_epoch);
   }
   return {};

@@ -116,8 +116,8 @@ void PeerDirectory::VerifyRemoval(raft::Envelope envelope) {
          [this, envelope](const pb::VerifyResponse& response) {
            if (response.removed()) return core_.Step(envelope);
            spdlog::warn(
-               "ignored the message that this member was removed from the cluster: its sender, "
-               "member {:x}, does not confirm it at its peer URL",
+               "ignored a notice that this member was removed from the cluster: the sender, member "
+               "{:x}, did not confirm it when called at its peer URL",
                envelope.from);
            loop_.PostAfter(kVerifyRetryDelay, [this] { verifying_removal_ = false; });
          });
@@ -145,7 +145,7 @@ void PeerDirectory::CallLeader(const char* method, std::string request, absl::Du
   const auto peer = addresses_.find(leader);
   const auto urls = peer == addresses_.end() ? std::vector<std::string>() : peer->second.AllUrls();
   if (urls.empty()) {
-    return std::move(done)(Unavailable("the address of member {:x} is not known", leader));
+    return std::move(done)(Unavailable("the address of member {:x} is unknown", leader));
   }
   size_t used = leader_failures_->load(std::memory_order_relaxed);
   network_.Call(urls[used % urls.size()], method, std::move(request), timeout,

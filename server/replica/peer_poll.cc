@@ -33,7 +33,7 @@ void PollPeers(Network* network, const std::shared_ptr<LoopHandle>& loop, const 
   state->done = std::move(done);
   for (const auto& [key, request] : requests) {
     if (!request.urls.empty()) state->pending_calls[key] = request.urls.size();
-    state->answers.emplace(key, absl::UnavailableError("it has no address"));
+    state->answers.emplace(key, absl::UnavailableError("no peer URL is known"));
   }
   if (state->pending_calls.empty()) {
     loop->Post([state] { state->Finish(); });

@@ -40,8 +40,8 @@ class BatchResponder {
       } else {
         std::string().swap(result.reply.body);  // Frees the memory, which clear() would not.
         result.reply.status = AppliedWithoutResponse(
-            "the leader had too many large responses for this member at once; send fewer such "
-            "requests at a time");
+            "the leader dropped the response because too many large responses were pending for "
+            "this member; send fewer such requests concurrently");
       }
     }
     results_[offset] = std::move(result);

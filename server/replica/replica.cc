@@ -453,10 +453,10 @@ void Replica::HandleOutput(raft::Output&& output) {
   if (output.lost) {
     const PeerObservation observed{.by = output.lost->leader,
                                    .acknowledged = output.lost->acknowledged};
-    parts_.fatal(DataLoss(
-        "this disk is older than what its member acknowledged: {}; the member must join the "
-        "cluster again with an empty data directory",
-        StaleEvidence(observed, core_.log().last_index(), self_.boot_epoch)));
+    parts_.fatal(
+        DataLoss("this disk is older than what its member acknowledged: {}; the member must rejoin "
+                 "the cluster with an empty data directory",
+                 StaleEvidence(observed, core_.log().last_index(), self_.boot_epoch)));
   }
   // Hand off the write and the committed entries first, so the log and apply loops run in parallel.
   if (output.write) Write(*std::move(output.write));
@@ -533,7 +533,7 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   board_->PublishCore(status, loop_->Now());
   if (status.leader == before) return;
   if (status.leader == 0) {
-    spdlog::warn("raft: no leader at term {}: requests wait for an election", status.term);
+    spdlog::warn("raft: no leader at term {}; requests are waiting for an election", status.term);
   } else {
     spdlog::info("raft: member {:x} became leader at term {}{}", status.leader, status.term,
                  leading() ? " (this member)" : "");
@@ -568,7 +568,7 @@ void Replica::RaiseClusterVersion() {
   const uint32_t version = VersionOfAllMembers();
   std::optional<std::string> command = options_.raise_cluster_version(version);
   if (!command) return;
-  spdlog::info("all members support machine version {}: raising the cluster to it", version);
+  spdlog::info("all members support version {}; raising the cluster version", version);
   raise_deadline_ = loop_->Now() + kRaiseVersionTimeout;
   // Don't forward the command, because another leader must make its own decision.
   proposals_->AddFirst(
@@ -647,7 +647,7 @@ void Replica::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) 
   stopping_.store(true);
   loop_->Post([this, drain, stopped = std::move(stopped)]() mutable {
     loop_->AssertCurrent();
-    KV_CHECK(!shutdown_, "stopped twice");
+    KV_CHECK(!shutdown_, "Stop was called twice");
     shutdown_ = Shutdown{loop_->Now() + drain, std::move(stopped)};
     proposals_->Drain();
     changes_->Drain();

@@ -24,9 +24,9 @@ absl::Status SnapshotReceiver::Begin(std::string_view manifest) {
   const uint64_t free = FreeDiskBytes(env_, parent);
   if (free < manifest_.TotalBytes() + kReservedBytes) {
     return ResourceExhausted(
-        "disk full: the snapshot has {} bytes, the disk has {} free; a member needs free space for "
-        "the snapshot and {} MiB more: use a larger volume",
-        manifest_.TotalBytes(), free, kReservedBytes >> 20);
+        "disk full: the snapshot needs {} bytes plus a reserve of {} MiB, but only {} bytes are "
+        "free; use a larger volume",
+        manifest_.TotalBytes(), kReservedBytes >> 20, free);
   }
   RETURN_IF_ERROR(CreateDirectory(env_, path_));
   owns_directory_ = true;
@@ -51,7 +51,7 @@ absl::Status SnapshotReceiver::OpenNext() {
 absl::Status SnapshotReceiver::Append(std::string_view piece) {
   while (!piece.empty()) {
     if (file_index_ == manifest_.files.size()) {
-      return InvalidArgument("the snapshot has more bytes than its manifest says");
+      return InvalidArgument("the snapshot is larger than its manifest declares");
     }
     const std::string_view fits = piece.substr(0, manifest_.files[file_index_].bytes - offset_);
     RETURN_IF_ERROR(output_->Append(fits));

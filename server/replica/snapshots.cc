@@ -30,7 +30,7 @@ Snapshots::Snapshots(const ReplicaOptions& options, const ReplicaParts& parts, R
   for (const std::string& path : {options.data_dir + "/outgoing", options.data_dir + "/incoming"}) {
     absl::Status status = RemoveDirectory(parts.env, path);
     if (status.ok()) status = CreateDirectory(parts.env, path);
-    if (!status.ok()) spdlog::error("cannot empty {}: {}", path, Describe(status));
+    if (!status.ok()) spdlog::error("cannot clear directory {}: {}", path, Describe(status));
   }
 }
 
@@ -107,7 +107,7 @@ void Snapshots::UpdateBacklog(raft::Output& output) {
     backlog_bytes_ = backlog_.bytes();
     if (status.ok()) return;
     spdlog::warn(
-        "cannot keep old log entries for a follower that is behind; it may need a snapshot: {}",
+        "cannot retain old log entries for a lagging follower, which may now need a snapshot: {}",
         Describe(status));
     loop_.Post([this] { core_.BacklogLost(); });
   });
@@ -117,7 +117,7 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
   const auto* offer = std::get_if<raft::SnapshotOffer>(&envelope.message);
   if (offer == nullptr || offer->at != snapshot.manifest.position ||
       offer->members != snapshot.manifest.members) {
-    spdlog::error("discarded a snapshot from member {:x}: its files do not match its offer",
+    spdlog::error("discarded a snapshot from member {:x}: its manifest does not match its header",
                   envelope.from);
     return RemoveLater(std::move(snapshot.path));
   }
@@ -134,7 +134,7 @@ void Snapshots::OnReceived(raft::Envelope envelope, Snapshot snapshot) {
 void Snapshots::InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log, Applier& applier,
                                 Loop::Task installed) {
   auto received = received_.extract(offer.at);
-  KV_CHECK(!received.empty(), "the core adopts only received snapshots");
+  KV_CHECK(!received.empty(), "the snapshot to install was never received");
   Snapshot& snapshot = received.mapped();
   auto done = loop_.Bind([this, offer, bytes = snapshot.manifest.TotalBytes(), begun = loop_.Now(),
                           then = std::move(installed)]() mutable {
@@ -144,7 +144,7 @@ void Snapshots::InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log
     spdlog::info("installed a snapshot: index {}, {} bytes, took {} ms", offer.at.index, bytes,
                  absl::ToInt64Milliseconds(took));
     std::optional<raft::Members> members = raft::DecodeMembers(offer.members);
-    KV_CHECK(members.has_value(), "the core checked the configuration");
+    KV_CHECK(members.has_value(), "the snapshot's membership is invalid");
     core_.SnapshotInstalled(offer.at, *std::move(members));
     std::move(then)();
   });

@@ -59,8 +59,8 @@ absl::StatusOr<raft::StoredState> LoadStoredState(MemberId self, LogStore::Conte
                              .applied = applied.index};
   }
   return DataLoss(
-      "the state on disk is at index {}, term {}, but the log contains entries ({}, {}] up to term "
-      "{} and not that position: the log lost entries or belongs to another member",
+      "the state on disk is at index {}, term {}, which is not in the log (entries ({}, {}], last "
+      "term {}): the log lost entries or belongs to another member",
       applied.index, applied.term, contents.base.index, contents.last().index,
       contents.last().term);
 }

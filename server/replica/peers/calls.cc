@@ -27,7 +27,7 @@ std::string EncodeCallAnswer(uint64_t id, absl::StatusOr<std::string> result,
   // Send an error instead of an oversized response, which would make the caller close the
   // connection.
   if (result.ok() && result->size() > body_bytes_max) {
-    result = UnknownError("the answer has {} bytes, more than the limit of {}", result->size(),
+    result = UnknownError("the response is {} bytes, which exceeds the limit of {}", result->size(),
                           body_bytes_max);
   }
   pb::CallAnswer answer;
@@ -61,7 +61,7 @@ void CallLink::Call(const std::string& method, std::string request, absl::Durati
 std::string_view CallLink::Queue(Pending& call, bool* dial) {
   MutexLock lock(mutex_);
   if (closed_) return "this process is stopping";
-  if (unsent_ >= kUnsentMax) return "too many calls are waiting";
+  if (unsent_ >= kUnsentMax) return "too many queued calls";
   calls_.emplace_hint(calls_.end(), next_id_++, std::move(call));
   ++unsent_;
   *dial = !dialing_;
@@ -136,7 +136,7 @@ void CallLink::OnEnd(const absl::Status& why) {
     unsent_ = 0;
   }
   const absl::Status lost =
-      UnknownError("lost the connection to {} before it answered: {}", target_, Message(why));
+      UnknownError("lost the connection to {} before it responded: {}", target_, Message(why));
   for (auto& [number, call] : calls) {
     std::move(call.done)(call.sent ? lost : NotSentError(target_, Message(why)));
   }
@@ -157,7 +157,7 @@ bool CallLink::Sweep(absl::Duration now) {
   }
   for (auto& [number, call] : expired) {
     if (call.sent) {
-      std::move(call.done)(absl::DeadlineExceededError(target_ + " did not answer in time"));
+      std::move(call.done)(absl::DeadlineExceededError(target_ + " did not respond in time"));
     } else {
       std::move(call.done)(NotSentError(target_, "deadline exceeded"));
     }
@@ -210,11 +210,11 @@ void CallTable::Session::OnMessage(std::string bytes) {
   };
   // If `serve` drops its callback without calling it, the caller gets UNKNOWN.
   Completion<absl::StatusOr<std::string>> completion(
-      std::move(answer), absl::UnknownError("the call was dropped without an answer"));
+      std::move(answer), absl::UnknownError("the call was dropped without a response"));
   const std::shared_ptr<const Network::Serve> serve = table_->Find(call.method());
   if (serve == nullptr) {
     return completion.Answer(
-        Unavailable("this process does not serve the call \"{}\" now", call.method()));
+        Unavailable("peer RPC \"{}\" is currently unavailable on this member", call.method()));
   }
   (*serve)(std::move(*call.mutable_body()), DecodeTimeout(call.deadline_ms()),
            [completion = std::move(completion)](absl::StatusOr<std::string> result) mutable {

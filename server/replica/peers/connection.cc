@@ -163,7 +163,7 @@ void Connection::Handle(Event event) {
       if (handler_ != nullptr) return;
       ended_ = true;
       return Close(
-          Unimplemented("{} is not served here: use the client port of a member (2379 by default), "
+          Unimplemented("unknown method {}; connect to the member's client port (2379 by default), "
                         "not its peer port",
                         event.message));
     case Event::Kind::kAccepted:
@@ -197,7 +197,7 @@ void Connection::Close(const absl::Status& status) {
 
 void Connection::Abort() {
   MutexLock lock(mutex_);
-  Fail(absl::CancelledError("the call was ended"));
+  Fail(absl::CancelledError("the call was canceled"));
 }
 
 void Connection::Fail(absl::Status why) {
@@ -265,13 +265,13 @@ void Connection::Tick() {
   if (absl::Status trusted = pipe_->Check(); !trusted.ok()) {
     Fail(std::move(trusted));
   } else if (silence >= (is_caller() ? kCalleeSilenceTimeout : kCallerSilenceTimeout)) {
-    Fail(Unavailable("it has not answered for {}",
+    Fail(Unavailable("no response for {}",
                      absl::FormatDuration(absl::Trunc(silence, absl::Seconds(1)))));
   } else if (!is_caller() && !stream_.accepted() && now - opened_at_ >= kMethodTimeout) {
     Fail(MakeStatus(absl::StatusCode::kDeadlineExceeded, "no request headers received within {}",
                     absl::FormatDuration(kMethodTimeout)));
   } else if (now - last_progress_ >= kMessageTimeout) {
-    Fail(absl::DeadlineExceededError("it sends a message too slowly"));
+    Fail(absl::DeadlineExceededError("timed out receiving a message"));
   } else if (is_caller() && silence >= kPingDelay && !pinged_) {
     pinged_ = true;
     stream_.Ping();

@@ -143,7 +143,7 @@ void PeerLink::OnDialed(uint64_t attempt, absl::StatusOr<std::shared_ptr<Connect
     if (link == nullptr) return;
     MutexLock lock(link->mutex_);
     if (link->current_attempt_ == attempt && !link->accepted_) {
-      link->FailAttempt(absl::UnavailableError("no answer to the handshake"));
+      link->FailAttempt(absl::UnavailableError("handshake timed out"));
     }
   });
 }
@@ -281,7 +281,10 @@ bool PeerLink::Send(std::vector<raft::Envelope>& envelopes) {
     SendQueued();
   }
   if (first_overflow) {
-    spdlog::warn("member {:x} or the network to it is too slow: dropping messages", id_);
+    spdlog::warn(
+        "dropping messages to member {:x}: the send queue is full because the member or the "
+        "network is too slow",
+        id_);
     port_->PeerLost(id_);
   }
   return true;
@@ -348,7 +351,7 @@ class PeerSessions::Session final : public Connection::Handler {
                                                 : "the first message must be a handshake");
     connection_.Send(reply.SerializeAsString());
     if (!answer->refusal().empty()) {
-      port.Warn(fmt::format("refused a connection from {}: {}", connection_.origin().text,
+      port.Warn(fmt::format("rejected a connection from {}: {}", connection_.origin().text,
                             answer->refusal()));
       port.ReportIfForeign(message.handshake());
       return connection_.Close(absl::OkStatus());

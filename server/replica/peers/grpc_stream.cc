@@ -30,7 +30,7 @@ absl::Status GrpcStream::Receive(std::string_view bytes, absl::Duration now) {
 }
 
 void GrpcStream::OnFlood(std::string_view reason) {
-  fault_ = ResourceExhausted("it has sent {}", reason);
+  fault_ = ResourceExhausted("the peer sent {}", reason);
 }
 
 void GrpcStream::OnHeader(api::Http2Stream&, std::string_view name, std::string_view value) {
@@ -69,13 +69,13 @@ void GrpcStream::OnEndOfStream(api::Http2Stream&) {
   } else if (http_status_ == "200") {
     closed_ = absl::Status(static_cast<absl::StatusCode>(grpc_status_), grpc_message_);
   } else {
-    closed_ = Unavailable("it answers with HTTP status {}", http_status_);
+    closed_ = Unavailable("unexpected HTTP status {}", http_status_);
   }
 }
 
 void GrpcStream::OnStreamClose(api::Http2Stream&, std::string_view reason) {
   if (closed_ || !fault_.ok()) return;
-  closed_ = Unavailable("it has ended the call ({})", reason);
+  closed_ = Unavailable("the peer closed the stream ({})", reason);
 }
 
 std::optional<std::string> GrpcStream::Take() {

@@ -107,8 +107,8 @@ void PeerPort::Dial(const std::string& target, std::string_view method,
   if (IsReplaced(target)) {
     return loop_->Post([done = std::move(done)]() mutable {
       std::move(done)(absl::UnavailableError(
-          "this member has moved, and its settings have replaced that address; start the other "
-          "member at its new address, or list the old one in --initial-cluster or --join again"));
+          "this member has moved, and its configuration has replaced that address; start the other "
+          "member at its new address, or add the old one back to --initial-cluster or --join"));
     });
   }
   transport_->Dial(target, kDialTimeout, *loop_,
@@ -226,45 +226,47 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
                        theirs.version(), Message(protocol));
   }
   if (theirs.cluster_id() != self_.cluster_id) {
-    return fmt::format("{} belongs to cluster {:x}, but {} to cluster {:x}", theirs.name(),
-                       theirs.cluster_id(), self_.name, self_.cluster_id);
+    return fmt::format(
+        "cluster ID mismatch: {} belongs to cluster {:x}, but {} belongs to cluster {:x}",
+        theirs.name(), theirs.cluster_id(), self_.name, self_.cluster_id);
   }
   if (theirs.max_cluster_version() < self_.min_cluster_version) {
     return fmt::format(
-        "incompatible versions: {} runs kvd {}, which supports machine version {} at most, but {} "
-        "needs at least {}; upgrade all members one minor release at a time",
+        "incompatible versions: {} runs kvd {}, which supports cluster versions up to {}, but {} "
+        "requires at least {}; upgrade all members one minor release at a time",
         theirs.name(), theirs.version(), theirs.max_cluster_version(), self_.name,
         self_.min_cluster_version);
   }
   if (theirs.member_id() == 0 || theirs.member_id() == self_.member_id) {
-    return fmt::format("{} has the invalid member id {:x}", theirs.name(), theirs.member_id());
+    return fmt::format("{} has an invalid member ID ({:x})", theirs.name(), theirs.member_id());
   }
   const auto newest = newest_incarnations_.find(theirs.member_id());
   if (newest != newest_incarnations_.end() && newest->second.IsOtherLiveProcess(theirs.process())) {
     return fmt::format(
-        "the connection to another process of member {:x} ({}) is still open: if that process has "
-        "ended, this one is accepted within seconds; otherwise one of them runs on a copy of the "
-        "disk, so stop one",
+        "another process is still connected as member {:x} ({}); if it has exited, the new one "
+        "will be accepted within seconds; otherwise one of them is running on a copy of the disk "
+        "and must be stopped",
         theirs.member_id(), theirs.name());
   }
   auto uuid = uuids_.find(theirs.member_id());
   if (uuid != uuids_.end() && !uuid->second.empty() && uuid->second != theirs.node_uuid()) {
     return fmt::format(
-        "member {:x} has disk {}, but {} connected with disk {}: its data was lost or replaced; "
+        "member {:x} is registered with disk {}, but {} connected with disk {}: its data was lost "
+        "or replaced; "
         "remove the member and add it again",
         theirs.member_id(), uuid->second, theirs.name(), theirs.node_uuid());
   }
   if (newest != newest_incarnations_.end() && newest->second.node_uuid == theirs.node_uuid() &&
       theirs.boot_epoch() < newest->second.boot_epoch) {
     return fmt::format(
-        "this is start {} of {}, but start {} was already seen: an old process or an old copy of "
-        "its disk is running",
-        theirs.boot_epoch(), theirs.name(), newest->second.boot_epoch);
+        "{} has start count {}, but {} was already seen: it is an old process or is running on an "
+        "old copy of its disk",
+        theirs.name(), theirs.boot_epoch(), newest->second.boot_epoch);
   }
   if (theirs.last_index() < acknowledged) {
     return fmt::format(
-        "the log of {} (member {:x}) ends at entry {}, but it has acknowledged entry {}: it runs "
-        "on an old copy of its disk, or the disk lost synced data",
+        "the log of {} (member {:x}) ends at entry {}, but it has acknowledged entry {}: it is "
+        "running on an old copy of its disk, or the disk lost synced data",
         theirs.name(), theirs.member_id(), theirs.last_index(), acknowledged);
   }
   return {};
@@ -273,8 +275,8 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
 std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
-  if (stopping_) return "the called member is shutting down";
-  if (handlers_ == nullptr) return "the called member is still starting";
+  if (stopping_) return "the remote member is shutting down";
+  if (handlers_ == nullptr) return "the remote member is still starting";
   const bool wrong_member = theirs.to_member_id() != self_.member_id;
   const bool wrong_disk =
       !theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid;

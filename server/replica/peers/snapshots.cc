@@ -134,18 +134,18 @@ class SnapshotReceivers::Download final : public Connection::Handler,
   void Write(const std::string& bytes) {
     pb::SnapshotChunk chunk;
     if (rejected_) return Resume();
-    if (!ParseFromPeer(bytes, chunk)) return Reject("a message is malformed");
+    if (!ParseFromPeer(bytes, chunk)) return Reject("malformed message");
     // The first message is the header. Reading stays paused until the member that it names has
     // confirmed, over a separate connection, that it is really sending a snapshot.
     if (receiver_ == nullptr) {
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Reject(std::move(refusal));
       const auto handlers = port().handlers();
-      if (handlers == nullptr) return Reject("the called member is shutting down");
+      if (handlers == nullptr) return Reject("the remote member is shutting down");
       if (!handlers->verify_snapshot) return Resume();
       return handlers->verify_snapshot(from_, [self = shared_from_this()](bool confirmed) {
         self->port().disk().Post([self, confirmed] {
           if (confirmed) return self->Resume();
-          self->Reject("it does not confirm at its peer URL that it sends one");
+          self->Reject("the sender did not confirm the transfer when called at its peer URL");
         });
       });
     }
@@ -168,7 +168,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     offer_ = DecodeEnvelope(chunk.header().offer());
     if (!offer_ || !std::holds_alternative<raft::SnapshotOffer>(offer_->message) ||
         offer_->from != from) {
-      return "the snapshot header has no valid offer";
+      return "invalid snapshot header";
     }
     std::string path;
     {
@@ -200,7 +200,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     rejected_ = true;
     receiver_.reset();
     if (from_ != 0) {
-      port().Warn(fmt::format("refused a snapshot from member {:x}: {}", from_, refusal));
+      port().Warn(fmt::format("rejected a snapshot from member {:x}: {}", from_, refusal));
     }
     Answer(std::move(refusal));
     Resume();  // Keep reading, to notice when the sender disconnects.

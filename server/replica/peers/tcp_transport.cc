@@ -37,7 +37,7 @@ constexpr int kUnacknowledgedMs = 10'000;
 
 absl::Status NoKeys() {
   return absl::UnavailableError(
-      "https:// needs --peer-secret-file, or --peer-cert-file and --peer-key-file");
+      "https:// requires --peer-secret-file, or --peer-cert-file and --peer-key-file");
 }
 
 class TcpPipe final : public Pipe {
@@ -86,15 +86,16 @@ class TcpPipe final : public Pipe {
     tls::Stream* const stream = socket_.tls();
     if (stream == nullptr) {
       if (credentials_ == nullptr || !credentials_->tls_required()) return absl::OkStatus();
-      return absl::UnauthenticatedError("it does not use TLS, which this member now requires");
+      return absl::UnauthenticatedError(
+          "the peer is not using TLS, which this member now requires");
     }
     // Warn about an expired certificate now, or the operator would only find out at the next
     // restart.
     if (absl::Now() > stream->expiry() && !warned_) {
       warned_ = true;
       spdlog::warn(
-          "certificate expired: that of peer {} (common name {:?}) or of its CA; the open "
-          "connection stays, but new ones fail unless the certificate has been replaced",
+          "certificate expired for peer {} (common name {:?}) or its CA; the existing connection "
+          "stays open, but new ones will fail unless the certificate has been replaced",
           origin().text, stream->common_name());
     }
     return stream->Recheck(credentials_->context());
@@ -165,7 +166,7 @@ class Attempt final : public std::enable_shared_from_this<Attempt> {
     constexpr int kGiven = ARES_OPT_TIMEOUTMS | ARES_OPT_TRIES | ARES_OPT_SOCK_STATE_CB;
     if (ares_init_options(&channel_, &options, kGiven) != ARES_SUCCESS) {
       channel_ = nullptr;
-      return End(absl::UnavailableError("DNS lookups cannot begin: out of memory"));
+      return End(absl::UnavailableError("cannot start a DNS lookup: out of memory"));
     }
     Query(AF_UNSPEC);
     // If the lookup is slow, start an IPv4-only one as well. Some name servers never answer IPv6
@@ -372,7 +373,7 @@ void TcpTransport::OnHandshake(const std::shared_ptr<Dialing>& dialing,
   }
   const bool closed = absl::IsUnavailable(connection.status());
   std::move(dialing->dialed)(Unavailable("TLS handshake failed: {}{}", Message(connection.status()),
-                                         closed ? "; check that it uses TLS, too" : ""));
+                                         closed ? "; check that the peer also uses TLS" : ""));
 }
 
 absl::StatusOr<int> TcpTransport::Listen(const std::string& text, Loop& loop, Accept accept) {

@@ -112,7 +112,7 @@ def test_a_stopping_leader_transfers_leadership_and_exits_0(cluster):
             assert leader.stop() == 0, leader.log()
         finally:
             stopped.set()
-    assert re.search(f"handing the leadership over to m., because {leader.name} is stopping", leader.log())
+    assert re.search(f"transferring leadership to m. because {leader.name} is stopping", leader.log())
     cluster.await_healthy(rest)
     count = cluster.kvctl("get", "k", "--prefix", "--count-only", "-w", "fields", endpoints=rest[0].endpoint)
     assert f'"Count" : {writer.result()}\n' in count.stdout

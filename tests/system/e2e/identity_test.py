@@ -72,9 +72,9 @@ def test_a_new_cluster_beside_lingering_members_needs_the_override_once(new_clus
     cluster.await_healthy([first])
     cluster.kvctl("put", "k", "new", endpoints=first.endpoint)
     first.kill()
-    refusals = first.log().count("refused a connection")
+    refusals = first.log().count("rejected a connection")
     first.start()
-    first.await_log("refused a connection", times=refusals + 2)
+    first.await_log("rejected a connection", times=refusals + 2)
     cluster.await_healthy([first])
     assert (value(first, "k"), value(cluster.members[1], "k")) == ("new", "old")
     assert identity(first)[0] != identity(cluster.members[1])[0]
@@ -120,7 +120,7 @@ def test_copies_of_all_disks_run_at_new_addresses_beside_the_original(new_cluste
     original.members[0].kill()
     first, second, third = copy.members
     first.start()
-    first.await_log("settings have replaced that address")
+    first.await_log("replaced that address")
     second.start()
     copy.await_healthy([first, second])
     await_condition("the new address", lambda: [first.peer_url] in [m["peerURLs"] for m in members(copy)])

@@ -31,7 +31,9 @@ def test_the_highest_priority_leads_and_move_leader_says_so(new_cluster):
     await_condition("the warning", lambda: warning in cluster.kvctl("move-leader", "m1", check=False).stderr)
     await_leader(cluster, m2)
     # On a busy machine, m2 can be slow for a moment. Then the leadership reaches it through m3, or would leave it.
-    assert re.search(r"leadership over to (m.), because \1 has a higher leader priority \(.\) than m1 \(0\)", m1.log())
+    assert re.search(
+        r"transferring leadership to (m.) because \1 has a higher leader priority \(.\) than m1 \(0\)", m1.log()
+    )
     await_condition("a move without a warning", lambda: cluster.kvctl("move-leader", "m2", check=False).stderr == "")
 
 
@@ -40,7 +42,7 @@ def test_a_starved_leader_is_replaced(new_cluster):
     cluster = new_cluster(3, ["--election-timeout=3000"]).start()
     leader = cluster.leader()
     with starved(leader):
-        leader.await_log(f"handing the leadership over to m., because {leader.name} has a slow processor")
+        leader.await_log(f"transferring leadership to m. because {leader.name} has a slow CPU")
         cluster.leader(but=[leader])
 
 
@@ -57,7 +59,7 @@ def test_a_cpu_limit_that_is_set_later_is_named(new_cluster, folder):
         periods = int(time.monotonic() * 7)  # Eight cores are stopped in seven of ten periods.
         (folder / "next").write_text(f"nr_throttled {periods}\nthrottled_usec {periods * 8 * 90_000}\n")
         (folder / "next").rename(folder / "cpu.stat")
-        return re.search(r"its CPU limit throttles it up to \d\d %", fetch(limited, "/readyz/keeps_up")[1])
+        return re.search(r"CPU limit up to \d\d%", fetch(limited, "/readyz/keeps_up")[1])
 
     await_condition("the throttling to be named", named)
 
@@ -69,7 +71,7 @@ def test_a_leader_whose_disk_hangs_hands_over_by_priority(new_cluster):
     await_leader(cluster, m1)
     disks[m1].begin("hang")
     cluster.kvctl("put", "k", "v", endpoints=m2.endpoint, check=False)
-    m1.await_log("handing the leadership over to m3, because m1 has a disk that hangs")
+    m1.await_log("transferring leadership to m3 because m1 has an unresponsive disk")
     await_leader(cluster, m3)
 
 
@@ -82,7 +84,7 @@ def test_an_idle_member_whose_disk_hangs_gets_no_leadership(new_cluster):
     disks[m1].begin("hang")
     before = len(m2.log())
     await_condition("the probe to find the disk", lambda: "a slow disk" in fetch(m1, "/readyz/keeps_up")[1])
-    assert "over to m1" not in m2.log()[before:]
+    assert "leadership to m1" not in m2.log()[before:]
     disks[m1].end("hang")
     await_leader(cluster, m1)
 

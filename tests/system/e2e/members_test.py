@@ -304,8 +304,7 @@ def test_a_copy_of_a_disk_that_runs_beside_the_original_is_refused(cluster):
     try:
         others = [m for m in cluster.members if m is not original]
         await_condition(
-            "the others to refuse the copy",
-            lambda: all("one of them runs on a copy of the disk" in m.log() for m in others),
+            "the others to refuse the copy", lambda: all("on a copy of the disk" in m.log() for m in others)
         )
         cluster.await_healthy()
         for member in cluster.members:

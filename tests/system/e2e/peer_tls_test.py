@@ -283,7 +283,7 @@ def test_members_keep_their_quorum_when_their_certificates_expire(peers):
         member.await_log("connected to member", 2)
     behind.unlink()
     for member in peers.members:
-        member.await_log("certificate expired: that of peer .* the open connection stays")
+        member.await_log("certificate expired for peer .* connection stays open")
     assert answer_of(peers.members[0], unverifying(peers.ca.context(pair))) == b""
     peers.members[0].await_log("failed: its certificate has expired")
     # A renewed CA makes the members verify all certificates again.

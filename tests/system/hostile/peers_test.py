@@ -132,7 +132,7 @@ def pretend(siege, message=None, more=b""):
 def test_somebody_says_that_a_member_was_removed():
     with Siege(members=3) as siege:
         victim = pretend(siege, {"removed": {}})
-        await_condition("the message to be checked", lambda: "does not confirm it" in victim.log())
+        await_condition("the message to be checked", lambda: "did not confirm it" in victim.log())
 
 
 def test_somebody_offers_a_snapshot_without_files():

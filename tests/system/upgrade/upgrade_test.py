@@ -5,6 +5,7 @@ The members go from the release in last-release.txt to kvd. `./dev test upgrade`
 
 import json
 import lzma
+import re
 import shutil
 
 import pytest
@@ -59,7 +60,7 @@ def await_status_line(cluster, text):
 
 
 def raised_above(cluster, version):
-    return any(f"version {version + 1}: raising the cluster to it" in member.log() for member in cluster.members)
+    return any(re.search(f"version {version + 1}[:;] raising the cluster", member.log()) for member in cluster.members)
 
 
 def assert_tenant_is_limited(cluster, member):

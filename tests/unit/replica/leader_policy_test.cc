@@ -84,13 +84,13 @@ TEST_CASE_METHOD(Policies, "a leader that stays slow hands over to the highest p
   }
   SECTION("processor") {
     fault = LateLeader(0.01, 220);
-    text = "a slow processor (its work waits 220 ms)";
+    text = "a slow CPU (tasks wait 220 ms to be scheduled)";
   }
   SECTION("CPU limit") {
     fault = [](MemberId id, HealthStats& health_stats) {
       health_stats.cpu.throttled = id == 1 ? 0.9 : 0;
     };
-    text = "a slow processor (its CPU limit throttles it up to 90 % of the time)";
+    text = "a slow CPU (throttled by its CPU limit up to 90% of the time)";
   }
   SECTION("apply loop") {
     fault = [](MemberId id, HealthStats& health_stats) {

@@ -374,7 +374,8 @@ TEST_CASE("an older start of a member is refused once a newer one was seen") {
   // A stale disk advises removing its member, so the verdict waits until that is disconnected.
   CHECK(older.on_stale_disk.Now().empty());
   newer.network->Stop();
-  CHECK(older.on_stale_disk.Await(1)[0] == "this is its start 4, but member 2 has seen start 5");
+  CHECK(older.on_stale_disk.Await(1)[0] ==
+        "its start count is 4, but member 2 has seen start count 5");
 }
 
 TEST_CASE("a member whose log lacks acknowledged entries is refused and told so") {

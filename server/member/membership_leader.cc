@@ -7,7 +7,7 @@
 #include <map>
 
 #include "base/status.h"
-#include "server/raft/describe.h"
+#include "server/raft/members.h"
 #include "server/replica/forward.h"
 
 namespace kv {

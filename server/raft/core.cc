@@ -77,12 +77,6 @@ constexpr uint64_t kBacklogDivisor = 4;
 
 }  // namespace
 
-bool Output::empty() const {
-  return messages.empty() && !write && committed.empty() && reads.empty() &&
-         dropped_reads.empty() && need_snapshot.empty() && !clear_backlog && !backlog_append &&
-         fetches.empty() && !install && refused_snapshots.empty() && !drop && !status && !lost;
-}
-
 Core::Core(MemberId self, const Options& options, StoredState stored, uint64_t seed)
     : self_(self),
       options_(options),
@@ -524,8 +518,6 @@ bool Core::AwaitsDisk() const {
 uint64_t Core::AwaitedWrites() const {
   return apply_ahead_ ? log_.WritesBeyond(commit_) : last_write_ - persisted_;
 }
-
-const CoreStatus& Core::status() const { return status_; }
 
 void Core::RefreshStatus() {
   const auto* leader = std::get_if<Leader>(&role_);

@@ -179,8 +179,6 @@ struct Output {
 
   // Set when any field of the status other than `commit` has changed.
   std::optional<CoreStatus> status;
-
-  bool empty() const;
 };
 
 enum class ProposeRefusal : uint8_t {
@@ -219,6 +217,10 @@ struct FollowerStatus {
   bool active = false;  // The member sent a message in this or the previous check-quorum period.
   Flow flow = Flow::kOpen;
   std::optional<Health> health{};  // Unknown until the member has answered a heartbeat.
+
+  // Whether entries are streaming to the member. `active` alone stays true for a while after a lost
+  // connection, whereas the state changes to kProbe at once.
+  bool connected() const { return active && state == Progress::State::kReplicate; }
 };
 
 class Core {
@@ -289,7 +291,7 @@ class Core {
   Time next_deadline() const;
 
   // This status is always current, unlike the copy in an Output.
-  const CoreStatus& status() const;
+  const CoreStatus& status() const { return status_; }
   MemberId self() const { return self_; }
   Term term() const { return hard_state_.term; }
   HardState hard_state() const { return hard_state_; }
@@ -395,8 +397,7 @@ class Core {
   void Campaign(CampaignCause cause);
   void CountOwnVote();
   void CountVotes();
-  template <typename Votes>
-  std::optional<Vote> Outcome(const Votes& votes) const;
+  std::optional<Vote> Outcome(const std::map<MemberId, Vote>& votes) const;
   void On(MemberId from, const PreVoteRequest& request);
   void On(MemberId from, const PreVoteReply& reply);
   void On(MemberId from, const VoteRequest& request);

@@ -137,8 +137,7 @@ void Core::CountOwnVote() {
 }
 
 // Returns kGranted if the election is won, kDenied if it is lost, and nothing if it is undecided.
-template <typename Votes>
-std::optional<Vote> Core::Outcome(const Votes& votes) const {
+std::optional<Vote> Core::Outcome(const std::map<MemberId, Vote>& votes) const {
   const auto has = [&votes](MemberId id, Vote vote) {
     const auto found = votes.find(id);
     return found != votes.end() && found->second == vote;

@@ -17,11 +17,6 @@ void Insert(Ids& ids, MemberId id) {
   if (at == ids.end() || *at != id) ids.insert(at, id);
 }
 
-void Erase(Ids& ids, MemberId id) {
-  const auto at = std::lower_bound(ids.begin(), ids.end(), id);
-  if (at != ids.end() && *at == id) ids.erase(at);
-}
-
 // Whether `ids` is sorted and has no duplicates or zeros.
 bool IsSet(const Ids& ids) {
   const bool ascends =
@@ -107,8 +102,8 @@ ChangeRefusal MoveMember(Members& next, const MemberTarget& target) {
   if (target.role == TargetRole::kRemoved && !next.IsMember(target.id)) {
     return ChangeRefusal::kUnknownMember;
   }
-  Erase(next.voters, target.id);
-  Erase(next.learners, target.id);
+  std::erase(next.voters, target.id);
+  std::erase(next.learners, target.id);
   switch (target.role) {
     case TargetRole::kVoter:
       Insert(next.voters, target.id);
@@ -130,12 +125,12 @@ void EnterJoint(const Members& from, Members& next) {
   next.outgoing = from.voters;
   for (const MemberId id : from.voters) {
     if (Contains(next.learners, id)) {
-      Erase(next.learners, id);
+      std::erase(next.learners, id);
       Insert(next.learners_next, id);
     }
     if (!Contains(next.removed, id)) continue;
     // Postpone the removal: an outgoing voter keeps its vote and its record until LeaveJoint.
-    Erase(next.removed, id);
+    std::erase(next.removed, id);
     const auto record = from.records.find(id);
     if (record != from.records.end()) next.records.insert(*record);
   }
@@ -216,6 +211,40 @@ std::optional<Members> DecodeMembers(std::string_view bytes) {
   }
   if (!decoder.AtEnd() || !members.IsValid()) return std::nullopt;
   return members;
+}
+
+std::string_view Describe(ChangeRefusal refusal) {
+  switch (refusal) {
+    case ChangeRefusal::kNone:
+      return "accepted";
+    case ChangeRefusal::kNotLeader:
+      return "not the leader";
+    case ChangeRefusal::kInProgress:
+      return "another membership change is in progress";
+    case ChangeRefusal::kNotEstablished:
+      return "the leader has not committed an entry in its term yet";
+    case ChangeRefusal::kTransferring:
+      return "a leadership transfer is in progress";
+    case ChangeRefusal::kNoVoter:
+      return "no voters would remain";
+    case ChangeRefusal::kUnknownMember:
+      return "not a member";
+    case ChangeRefusal::kWasRemoved:
+      return "a removed member's ID cannot be reused";
+    case ChangeRefusal::kNothingChanges:
+      return "nothing would change";
+    case ChangeRefusal::kInvalid:
+      return "the change is invalid or exceeds a limit";
+    case ChangeRefusal::kTooMany:
+      return "too many members";
+    case ChangeRefusal::kConfigChanged:
+      return "the membership was changed concurrently";
+    case ChangeRefusal::kInactive:
+      return "too few members are reachable";
+    case ChangeRefusal::kNotCaughtUp:
+      return "the member's log is too far behind";
+  }
+  return "unknown reason";
 }
 
 ChangeOutcome PlanChange(const Members& from, const MemberChange& change) {

@@ -88,7 +88,21 @@ int FailureTolerance(const Members& members, const IsUp& is_up) {
 
 // Returns the highest index replicated on a quorum, given each member's match index `matched(id)`.
 template <typename Matched>
-Index QuorumIndex(const Members& members, const Matched& matched);
+Index QuorumIndex(const Members& members, const Matched& matched) {
+  const auto majority = [&matched](const std::vector<MemberId>& ids) -> Index {
+    if (ids.empty()) return 0;
+    KV_CHECK(ids.size() <= kVotersMax);
+    std::array<Index, kVotersMax> reached;
+    const auto end = std::ranges::transform(ids, reached.begin(), std::cref(matched)).out;
+    const auto middle = reached.begin() + ids.size() / 2;
+    std::nth_element(reached.begin(), middle, end, std::greater<>());
+    return *middle;
+  };
+  const Index incoming = majority(members.voters);
+  if (!members.IsJoint()) return incoming;
+  const Index outgoing = majority(members.outgoing);
+  return std::min(incoming, outgoing);
+}
 
 // The role of one member after a change.
 enum class TargetRole { kVoter, kLearner, kRemoved };
@@ -131,6 +145,7 @@ enum class ChangeRefusal {
   kInactive,       // The MemberGuard failed, because too few members answer.
   kNotCaughtUp,    // The MemberGuard failed, because a target's log is too far behind.
 };
+std::string_view Describe(ChangeRefusal refusal);
 
 // PlanChange returns the configuration that results from applying a change. The current
 // configuration (`from`) must not be joint. The result (`next`) is joint if the voters change.
@@ -143,22 +158,5 @@ ChangeOutcome PlanChange(const Members& from, const MemberChange& change);
 // Returns the configuration that follows a joint one. Old voters that are not among the new voters
 // become learners or are removed.
 Members LeaveJoint(const Members& joint);
-
-template <typename Matched>
-Index QuorumIndex(const Members& members, const Matched& matched) {
-  const auto majority = [&matched](const std::vector<MemberId>& ids) -> Index {
-    if (ids.empty()) return 0;
-    KV_CHECK(ids.size() <= kVotersMax);
-    std::array<Index, kVotersMax> reached;
-    const auto end = std::ranges::transform(ids, reached.begin(), std::cref(matched)).out;
-    const auto middle = reached.begin() + ids.size() / 2;
-    std::nth_element(reached.begin(), middle, end, std::greater<>());
-    return *middle;
-  };
-  const Index incoming = majority(members.voters);
-  if (!members.IsJoint()) return incoming;
-  const Index outgoing = majority(members.outgoing);
-  return std::min(incoming, outgoing);
-}
 
 }  // namespace kv::raft

@@ -5,6 +5,7 @@
 // durable (Write::after_sync). All others are sent immediately.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <string>
 #include <variant>
@@ -56,7 +57,12 @@ struct Append {
   std::vector<EntryPtr> entries;  // They are contiguous from prev.index + 1.
   Index commit = 0;               // The leader's commit index, which may be past these entries.
 };
-bool operator==(const Append& a, const Append& b);
+// Compares the entries themselves, not the pointers to them.
+inline bool operator==(const Append& a, const Append& b) {
+  return a.prev == b.prev && a.commit == b.commit &&
+         std::ranges::equal(a.entries, b.entries,
+                            [](const EntryPtr& x, const EntryPtr& y) { return *x == *y; });
+}
 
 // Backpressure: a follower that reports kPaused gets no entries until it reports kOpen.
 enum class Flow : uint8_t { kOpen = 0, kPaused = 1 };

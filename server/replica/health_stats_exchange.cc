@@ -170,8 +170,9 @@ void HealthStatsExchange::Measure() {
   std::erase_if(peers_, gone);
   facts_.up_to_date.clear();
   for (const raft::FollowerStatus& follower : facts_.followers) {
-    const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
-    if (connected && follower.match >= mid_round_commit_) facts_.up_to_date.insert(follower.id);
+    if (follower.connected() && follower.match >= mid_round_commit_) {
+      facts_.up_to_date.insert(follower.id);
+    }
   }
 }
 

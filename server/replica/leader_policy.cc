@@ -64,10 +64,6 @@ std::tuple<bool, size_t, uint32_t> RankOf(MemberId id, const LeaderPolicy::Facts
           facts.health_stats.at(id).priority};
 }
 
-bool IsConnected(const raft::FollowerStatus& follower) {
-  return follower.active && follower.state == raft::Progress::State::kReplicate;
-}
-
 bool IsEligibleSuccessor(const raft::FollowerStatus& follower, LeaderPolicy::Cause cause,
                          const LeaderPolicy::Facts& facts) {
   if (!follower.active || !std::ranges::binary_search(facts.members.voters, follower.id)) {
@@ -76,7 +72,7 @@ bool IsEligibleSuccessor(const raft::FollowerStatus& follower, LeaderPolicy::Cau
   if (cause == LeaderPolicy::Cause::kRemoval) return facts.remaining.contains(follower.id);
   // A corrupt leader can still serve, so it only steps down for a healthier voter (a lower value).
   if (cause == LeaderPolicy::Cause::kCorruption) {
-    return IsConnected(follower) && follower.health && *follower.health < facts.health;
+    return follower.connected() && follower.health && *follower.health < facts.health;
   }
   return true;
 }
@@ -194,7 +190,7 @@ std::optional<LeaderPolicy::Transfer> LeaderPolicy::ForcedTransfer(const Facts& 
   // RankOf, whose statistics may be a second old.
   const auto key = [&](const raft::FollowerStatus& follower) {
     const int corruption = static_cast<int>(follower.health.value_or(raft::Health::kHealthy));
-    const bool caught_up = IsConnected(follower) && follower.match >= facts.commit;
+    const bool caught_up = follower.connected() && follower.match >= facts.commit;
     return std::tuple(-corruption, caught_up, RankOf(follower.id, facts), follower.match);
   };
   const raft::FollowerStatus* best = nullptr;

@@ -20,12 +20,10 @@ constexpr std::ptrdiff_t kChangesMax = 256;
 // leader.
 raft::ChangeRefusal CheckGuard(const raft::MemberChange& change, const raft::Core& core) {
   const std::vector<raft::FollowerStatus> followers = core.Followers();
-  // FollowerStatus::active alone is not enough, because it stays true for a while after a lost
-  // connection. The state, however, changes from kReplicate to kProbe at once.
   const auto active = [&](MemberId id) {
     const auto follower = std::ranges::find(followers, id, &raft::FollowerStatus::id);
     if (follower == followers.end()) return id == core.self();
-    return follower->active && follower->state == raft::Progress::State::kReplicate;
+    return follower->connected();
   };
   std::vector<MemberId> voters = core.members().voters;
   switch (change.guard) {

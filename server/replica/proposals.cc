@@ -73,9 +73,8 @@ std::vector<raft::FollowerStatus> FollowersThatKeepUp(const raft::Core& core) {
   if (core.members().IsJoint() || !core.status().members_committed) return {};
   std::vector<raft::FollowerStatus> followers = core.Followers();
   std::erase_if(followers, [&core](const raft::FollowerStatus& follower) {
-    return !follower.active || follower.state != raft::Progress::State::kReplicate ||
-           follower.flow != raft::Flow::kOpen || follower.match < core.log().base().index ||
-           follower.next <= core.commit();
+    return !follower.connected() || follower.flow != raft::Flow::kOpen ||
+           follower.match < core.log().base().index || follower.next <= core.commit();
   });
   return followers;
 }

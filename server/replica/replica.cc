@@ -550,9 +550,8 @@ uint32_t Replica::VersionOfAllMembers() const {
   for (const raft::FollowerStatus& follower : core_.Followers()) {
     // Use the known minimum unless all members are connected, because a disconnected one may come
     // back with an older release.
-    const bool connected = follower.active && follower.state == raft::Progress::State::kReplicate;
     const LocalIdentity* identity = peers_->IdentityOf(follower.id);
-    if (!connected || identity == nullptr) return options_.bootstrap_record_version;
+    if (!follower.connected() || identity == nullptr) return options_.bootstrap_record_version;
     lowest = std::min(lowest, identity->max_cluster_version);
   }
   return lowest;

@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "server/raft/core.h"
-#include "server/raft/describe.h"
+#include "server/raft/members.h"
 
 namespace kv::raft {
 

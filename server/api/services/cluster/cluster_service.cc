@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/services/cluster/member_changes.h"
-#include "server/raft/describe.h"
+#include "server/raft/members.h"
 
 namespace kv::api {
 namespace {

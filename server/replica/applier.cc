@@ -77,7 +77,7 @@ size_t Applier::ApplyBatch(std::span<Work> batch) {
   // fail with kUnknown when they are destroyed.
   if (replies.empty()) return batch.size();
   const absl::Duration took = now - begun;
-  if (parts_.metrics.applied) parts_.metrics.applied(took, batch.size());
+  if (parts_.metrics.applied) parts_.metrics.applied(took);
   if (took > kSlowApply) {
     spdlog::warn("slow apply: applying {} log entries took {} ms", batch.size(),
                  absl::ToInt64Milliseconds(took));

@@ -74,7 +74,7 @@ void LogWriter::CommitQueued() {
     if (!Succeeded(watermark_->LowerFor(updates), "lowering the log watermark")) return;
     if (!Succeeded(store_->Commit(updates), "writing the log")) return;
     absl::Duration took = parts_.runtime->Uptime() - begun;
-    if (parts_.metrics.log_synced) parts_.metrics.log_synced(took, entries, bytes);
+    if (parts_.metrics.log_synced) parts_.metrics.log_synced(took, bytes);
     if (took > kSlowSync) {
       spdlog::warn("slow disk: syncing {} log entries took {} ms", entries,
                    absl::ToInt64Milliseconds(took));

@@ -80,17 +80,14 @@ class Network {
     std::function<void(raft::Envelope)> receive;
     // A snapshot was received into incoming/ and verified. The handler takes ownership of it.
     std::function<void(raft::Envelope offer, Snapshot snapshot)> receive_snapshot;
-    // Optional. Asks member `from` to confirm that it really is the sender of an incoming snapshot.
+    // Asks member `from` to confirm that it really is the sender of an incoming snapshot.
     // The snapshot is accepted only if `done` is called with true.
     std::function<void(MemberId from, absl::AnyInvocable<void(bool) &&> done)> verify_snapshot;
     // A connection to the peer was lost, or messages to it were dropped.
     std::function<void(MemberId)> peer_lost;
-
-    // The handlers below are optional.
-
     // The peer has refused a connection, and none is open in either direction. Its process has
     // probably exited, but a firewall looks the same. The report may be repeated.
-    std::function<void(MemberId)> peer_down{};
+    std::function<void(MemberId)> peer_down;
     // A handshake succeeded. `peer` is the identity that the peer claims.
     std::function<void(LocalIdentity peer)> peer_identified;
     // Returns the last index of this member's log, for handshakes.
@@ -100,10 +97,11 @@ class Network {
     std::function<Index(MemberId)> acknowledged_by;
     // Called when a peer proves that the local disk has lost data. `evidence` names the peer and
     // the proof. Evidence is accepted only from a peer that this member dialed at its configured
-    // address.
+    // address. May be empty.
     std::function<void(std::string evidence)> on_stale_disk;
     // Called each time this process rejects a caller that belongs to another cluster and expected
     // one of its own members here. `caller` is the identity that it claims, which is unverified.
+    // May be empty.
     std::function<void(LocalIdentity caller)> on_foreign_cluster{};
   };
   // Starts to exchange Raft messages as the member `self`. Call it at most once.

@@ -35,10 +35,7 @@ void PollPeers(Network* network, const std::shared_ptr<LoopHandle>& loop, const 
     if (!request.urls.empty()) state->pending_calls[key] = request.urls.size();
     state->answers.emplace(key, absl::UnavailableError("no peer URL is known"));
   }
-  if (state->pending_calls.empty()) {
-    loop->Post([state] { state->Finish(); });
-    return;
-  }
+  if (state->pending_calls.empty()) return loop->Post([state] { state->Finish(); });
   for (const auto& [key, request] : requests) {
     const auto answered = [state, peer = key](const absl::StatusOr<std::string>& answer) {
       state->OnAnswer(peer, answer);

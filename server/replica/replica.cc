@@ -53,11 +53,6 @@ ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machi
   return options;
 }
 
-void AbortOnDiskError(const absl::Status& error) {
-  spdlog::critical("{}", Message(error));
-  FailCheck(__FILE__, __LINE__, "the disk works", Message(error));
-}
-
 }  // namespace
 
 std::string_view Describe(ReplicaError error) {
@@ -88,7 +83,6 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
         loop_->AssertCurrent();
         AfterBatch();
       })) {
-  if (!parts_.fatal) parts_.fatal = AbortOnDiskError;
   // After a sync, the log loop itself sends the messages that were waiting for it, which saves a
   // hop through the raft loop.
   log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {

@@ -16,6 +16,7 @@
 #include "server/replica/health_stats.h"
 #include "server/replica/network.h"
 #include "server/replica/state_machine.h"
+#include "storage/disk/disk_error.h"
 #include "storage/log/log_store.h"
 #include "storage/log/log_watermark.h"
 
@@ -46,13 +47,13 @@ struct ReplicaOptions {
 
 // Callbacks for metrics. They run on the replica's loops. Each may be empty.
 struct ReplicaMetrics {
-  std::function<void(absl::Duration took, size_t entries, size_t bytes)> log_synced;
-  std::function<void(absl::Duration took, size_t entries)> applied;
+  std::function<void(absl::Duration took, size_t bytes)> log_synced;
+  std::function<void(absl::Duration took)> applied;
   std::function<void()> proposal_failed;
   std::function<void()> read_failed;
-  std::function<void(MemberId leader)> leader_changed;  // `leader` is 0 if none is known.
-  std::function<void(bool delivered, absl::Duration took, uint64_t bytes)> snapshot_sent;
-  std::function<void(absl::Duration took, uint64_t bytes)> snapshot_installed;
+  std::function<void(MemberId leader)> leader_changed;     // `leader` is 0 if none is known.
+  std::function<void(absl::Duration took)> snapshot_sent;  // Called only if the transfer succeeded.
+  std::function<void(absl::Duration took)> snapshot_installed;
 };
 
 // The dependencies of a Replica. The raw pointers must stay valid until it is destroyed.
@@ -64,8 +65,8 @@ struct ReplicaParts {
   std::unique_ptr<LogStore> log_store;  // The LogWriter takes ownership of this and `watermark`.
   std::unique_ptr<LogWatermark> watermark;
   // Called after a disk failure, and must exit the process. If it returns, the replica acknowledges
-  // nothing more. By default it logs the message and aborts.
-  std::function<void(const absl::Status& error)> fatal;
+  // nothing more.
+  std::function<void(const absl::Status& error)> fatal = RequireDisk;
   // Returns the last index that a member is known to have acknowledged, as recorded in the
   // replicated log. Runs on any thread. May be empty.
   std::function<Index(MemberId)> acknowledged_in_log;

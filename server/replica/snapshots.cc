@@ -55,10 +55,10 @@ void Snapshots::Offer(MemberId to, Snapshot snapshot) {
       .term = core_.term(),
       .message = raft::SnapshotOffer{.at = at, .members = snapshot.manifest.members}};
   spdlog::info("sending a snapshot to member {:x}: index {}, {} bytes", to, at.index, bytes);
-  auto sent = [this, to, at, bytes, path = snapshot.path, begun = loop_.Now()](bool delivered) {
+  auto sent = [this, to, at, path = snapshot.path, begun = loop_.Now()](bool delivered) {
     const absl::Duration took = loop_.Now() - begun;
-    if (parts_.metrics.snapshot_sent) parts_.metrics.snapshot_sent(delivered, took, bytes);
     if (delivered) {
+      if (parts_.metrics.snapshot_sent) parts_.metrics.snapshot_sent(took);
       spdlog::info("sent the snapshot of index {} to member {:x} in {} ms", at.index, to,
                    absl::ToInt64Milliseconds(took));
     } else {
@@ -139,7 +139,7 @@ void Snapshots::InstallSnapshot(const raft::SnapshotOffer& offer, LogWriter& log
   auto done = loop_.Bind([this, offer, bytes = snapshot.manifest.TotalBytes(), begun = loop_.Now(),
                           then = std::move(installed)]() mutable {
     const absl::Duration took = loop_.Now() - begun;
-    if (parts_.metrics.snapshot_installed) parts_.metrics.snapshot_installed(took, bytes);
+    if (parts_.metrics.snapshot_installed) parts_.metrics.snapshot_installed(took);
     COVER("replica.snapshot_adopted");
     spdlog::info("installed a snapshot: index {}, {} bytes, took {} ms", offer.at.index, bytes,
                  absl::ToInt64Milliseconds(took));

@@ -640,11 +640,11 @@ Metrics::~Metrics() = default;
 ReplicaMetrics Metrics::ForReplica() {
   State* state = state_.get();
   ReplicaMetrics metrics;
-  metrics.log_synced = [state](absl::Duration took, size_t, size_t bytes) {
+  metrics.log_synced = [state](absl::Duration took, size_t bytes) {
     state->fsync.Observe(absl::ToDoubleSeconds(took));
     state->log_bytes.Increment(static_cast<double>(bytes));
   };
-  metrics.applied = [state](absl::Duration took, size_t) {
+  metrics.applied = [state](absl::Duration took) {
     state->apply.Observe(absl::ToDoubleSeconds(took));
     if (took > kSlowApplyThreshold) state->slow_apply.Increment();
   };
@@ -652,10 +652,10 @@ ReplicaMetrics Metrics::ForReplica() {
   metrics.leader_changed = [state](MemberId leader) {
     if (leader != 0) state->leader_changes.Increment();
   };
-  metrics.snapshot_sent = [state](bool delivered, absl::Duration took, uint64_t) {
-    if (delivered) state->snapshot_sent.Observe(absl::ToDoubleSeconds(took));
+  metrics.snapshot_sent = [state](absl::Duration took) {
+    state->snapshot_sent.Observe(absl::ToDoubleSeconds(took));
   };
-  metrics.snapshot_installed = [state](absl::Duration took, uint64_t) {
+  metrics.snapshot_installed = [state](absl::Duration took) {
     state->snapshot_installed.Observe(absl::ToDoubleSeconds(took));
   };
   metrics.read_failed = [state] { state->reads_failed.Increment(); };

@@ -224,7 +224,7 @@ void CallTable::Session::OnMessage(std::string bytes) {
 
 void CallTable::Handle(const std::string& method, Network::Serve serve) {
   MutexLock lock(mutex_);
-  handlers_[method] = serve ? std::make_shared<const Network::Serve>(std::move(serve)) : nullptr;
+  handlers_[method] = std::make_shared<const Network::Serve>(std::move(serve));
 }
 
 std::shared_ptr<const Network::Serve> CallTable::Find(const std::string& method) {

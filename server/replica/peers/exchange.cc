@@ -198,9 +198,7 @@ void PeerLink::OnEnd(uint64_t attempt, const absl::Status& why) {
 // connection with the peer is open, because that one may still hold unread messages.
 void PeerLink::OnRefused() {
   if (connected() || sessions_->Has(id_)) return;
-  if (const auto handlers = port_->handlers(); handlers != nullptr && handlers->peer_down) {
-    handlers->peer_down(id_);
-  }
+  if (const auto handlers = port_->handlers()) handlers->peer_down(id_);
 }
 
 void PeerLink::FailAttempt(const absl::Status& why) {

@@ -11,11 +11,7 @@
 //   GrpcStream      gRPC framing, on the same Http2Endpoint as the client port
 //   Pipe, Transport sockets with or without TLS, or their simulation
 //
-// Each member dials every other member and sends its Raft messages on that connection, dropping
-// them if the peer falls too far behind. After a failed attempt, it redials within 0.3 s. README.md
-// describes the protocol.
-//
-// Thread-safe.
+// README.md describes the protocol. Thread-safe.
 #pragma once
 
 #include <cstdint>

@@ -190,9 +190,8 @@ void PeerPort::Warn(std::string_view message) {
 }
 
 void PeerPort::FillHandshake(const PeerAddress* dialed, pb::Handshake* handshake) const {
-  Index last_index = 0;
-  if (auto callbacks = handlers(); callbacks != nullptr && callbacks->last_index)
-    last_index = callbacks->last_index();
+  const auto callbacks = handlers();
+  const Index last_index = callbacks == nullptr ? 0 : callbacks->last_index();
   MutexLock lock(mutex_);
   handshake->set_protocol_min(kProtocolMin);
   handshake->set_protocol_max(kProtocolMax);
@@ -215,8 +214,7 @@ void PeerPort::FillHandshake(const PeerAddress* dialed, pb::Handshake* handshake
 // Returns the last log index that `member` has acknowledged, or 0. Do not hold `mutex_`.
 Index PeerPort::AcknowledgedBy(MemberId member) const {
   const auto callbacks = handlers();
-  if (callbacks == nullptr || !callbacks->acknowledged_by) return 0;
-  return callbacks->acknowledged_by(member);
+  return callbacks == nullptr ? 0 : callbacks->acknowledged_by(member);
 }
 
 std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowledged) const {
@@ -299,7 +297,7 @@ std::string PeerPort::CheckAnswer(const PeerAddress& dialed, const std::string& 
   const bool trusted = same_cluster && dialed.IsTrustedAt(url) && theirs.member_id() == dialed.id &&
                        theirs.node_uuid() == dialed.node_uuid;
   const auto callbacks = handlers();
-  if (trusted && callbacks && callbacks->last_index && callbacks->on_stale_disk) {
+  if (trusted && callbacks && callbacks->on_stale_disk) {
     const PeerObservation observed{.by = theirs.member_id(),
                                    .acknowledged = answer.acknowledged_index(),
                                    .newest_boot_epoch = answer.newest_boot_epoch()};
@@ -360,9 +358,7 @@ void PeerPort::Deliver(MemberId peer, const pb::EnvelopeBatch& batch) {
 }
 
 void PeerPort::PeerIdentified(const pb::Handshake& theirs) {
-  auto callbacks = handlers();
-  if (callbacks != nullptr && callbacks->peer_identified)
-    callbacks->peer_identified(IdentityIn(theirs));
+  if (const auto callbacks = handlers()) callbacks->peer_identified(IdentityIn(theirs));
 }
 
 void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
@@ -382,8 +378,7 @@ void PeerPort::LinkLost(MemberId peer) {
 }
 
 void PeerPort::PeerLost(MemberId peer) {
-  auto callbacks = handlers();
-  if (callbacks != nullptr && callbacks->peer_lost) callbacks->peer_lost(peer);
+  if (const auto callbacks = handlers()) callbacks->peer_lost(peer);
 }
 
 }  // namespace kv

@@ -141,7 +141,6 @@ class SnapshotReceivers::Download final : public Connection::Handler,
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Reject(std::move(refusal));
       const auto handlers = port().handlers();
       if (handlers == nullptr) return Reject("the remote member is shutting down");
-      if (!handlers->verify_snapshot) return Resume();
       return handlers->verify_snapshot(from_, [self = shared_from_this()](bool confirmed) {
         self->port().disk().Post([self, confirmed] {
           if (confirmed) return self->Resume();

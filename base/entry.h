@@ -1,7 +1,7 @@
 // Value types shared by the Raft core and storage: indexes, terms, log entries and log updates.
 //
-// This header depends only on the standard library. server/raft includes just three kvd headers
-// from outside its folder: this one, base/check.h and base/coverage.h.
+// This header depends only on the standard library. server/raft includes just four kvd headers
+// from outside its folder: this one, base/bytes.h, base/check.h and base/coverage.h.
 #pragma once
 
 #include <compare>

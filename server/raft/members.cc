@@ -1,5 +1,7 @@
 #include "server/raft/members.h"
 
+#include "base/bytes.h"
+
 namespace kv::raft {
 namespace {
 
@@ -28,61 +30,19 @@ bool Disjoint(const Ids& a, const Ids& b) {
   return std::none_of(a.begin(), a.end(), [&b](MemberId id) { return Contains(b, id); });
 }
 
-void PutNumber(std::string& out, uint64_t value, int bytes) {
-  for (int i = 0; i < bytes; ++i) out.push_back(static_cast<char>((value >> (8 * i)) & 0xff));
-}
-
 void PutIds(std::string& out, const Ids& ids) {
-  PutNumber(out, ids.size(), 4);
-  for (const MemberId id : ids) PutNumber(out, id, 8);
+  PutU32(out, static_cast<uint32_t>(ids.size()));
+  for (const MemberId id : ids) PutU64(out, id);
 }
 
-// Reads values from the front of `bytes`. After the first error it returns empty values only.
-class Decoder {
- public:
-  explicit Decoder(std::string_view bytes) : bytes_(bytes) {}
-
-  uint64_t Number(size_t width) {
-    if (bytes_.size() < width) Fail();
-    if (!ok_) return 0;
-    uint64_t value = 0;
-    for (size_t i = 0; i < width; ++i) {
-      value |= uint64_t{static_cast<unsigned char>(bytes_[i])} << (8 * i);
-    }
-    bytes_.remove_prefix(width);
-    return value;
-  }
-
-  Ids IdList(size_t count_max) {
-    const uint64_t count = Number(4);
-    if (count > count_max || bytes_.size() / 8 < count) Fail();
-    Ids ids;
-    if (!ok_) return ids;
-    ids.reserve(count);
-    for (uint64_t i = 0; i < count; ++i) ids.push_back(Number(8));
-    return ids;
-  }
-
-  std::string Bytes(size_t size_max) {
-    const uint64_t size = Number(4);
-    if (size > size_max || bytes_.size() < size) Fail();
-    if (!ok_) return {};
-    std::string out(bytes_.substr(0, size));
-    bytes_.remove_prefix(size);
-    return out;
-  }
-
-  void Fail() {
-    ok_ = false;
-    bytes_ = {};
-  }
-  bool ok() const { return ok_; }
-  bool AtEnd() const { return ok_ && bytes_.empty(); }
-
- private:
-  std::string_view bytes_;
-  bool ok_ = true;
-};
+// Returns false if the list is truncated or has more than `count_max` ids.
+bool ReadIds(ByteReader& reader, size_t count_max, Ids& ids) {
+  const uint32_t count = reader.U32();
+  if (count > count_max || reader.rest().size() / 8 < count) return false;
+  ids.resize(count);
+  for (MemberId& id : ids) id = reader.U64();
+  return reader.ok();
+}
 
 bool TargetsAreValid(const MemberChange& change) {
   Ids named;
@@ -183,33 +143,36 @@ std::string Encode(const Members& members) {
   PutIds(out, members.learners);
   PutIds(out, members.learners_next);
   PutIds(out, members.removed);
-  PutNumber(out, members.records.size(), 4);
+  PutU32(out, static_cast<uint32_t>(members.records.size()));
   for (const auto& [id, record] : members.records) {
-    PutNumber(out, id, 8);
-    PutNumber(out, record.size(), 4);
-    out += record;
+    PutU64(out, id);
+    PutBytes(out, record);
   }
   return out;
 }
 
 std::optional<Members> DecodeMembers(std::string_view bytes) {
-  Decoder decoder(bytes);
-  if (decoder.Number(1) != uint64_t{kVersion}) return std::nullopt;
+  ByteReader reader(bytes);
+  if (reader.U8() != kVersion) return std::nullopt;
   Members members;
-  members.voters = decoder.IdList(kVotersMax);
-  members.outgoing = decoder.IdList(kVotersMax);
-  members.learners = decoder.IdList(kMembersMax);
-  members.learners_next = decoder.IdList(kVotersMax);
-  members.removed = decoder.IdList(kTombstonesMax);
-  const uint64_t records = decoder.Number(4);
+  if (!ReadIds(reader, kVotersMax, members.voters) ||
+      !ReadIds(reader, kVotersMax, members.outgoing) ||
+      !ReadIds(reader, kMembersMax, members.learners) ||
+      !ReadIds(reader, kVotersMax, members.learners_next) ||
+      !ReadIds(reader, kTombstonesMax, members.removed)) {
+    return std::nullopt;
+  }
+  const uint32_t records = reader.U32();
   if (records > kMembersMax) return std::nullopt;
-  for (uint64_t i = 0; i < records && decoder.ok(); ++i) {
-    const MemberId id = decoder.Number(8);
+  for (uint32_t i = 0; i < records && reader.ok(); ++i) {
+    const MemberId id = reader.U64();
     // Require ascending ids, so that each configuration has exactly one encoding.
     if (!members.records.empty() && members.records.rbegin()->first >= id) return std::nullopt;
-    members.records.emplace_hint(members.records.end(), id, decoder.Bytes(kRecordBytesMax));
+    const std::string_view record = reader.Bytes();
+    if (record.size() > kRecordBytesMax) return std::nullopt;
+    members.records.emplace_hint(members.records.end(), id, record);
   }
-  if (!decoder.AtEnd() || !members.IsValid()) return std::nullopt;
+  if (!reader.AtEnd() || !members.IsValid()) return std::nullopt;
   return members;
 }
 

@@ -5,8 +5,8 @@
 #include <utility>
 #include <variant>
 
+#include "base/bytes.h"
 #include "proto/internal/peer.pb.h"
-#include "storage/disk/files.h"
 
 namespace kv {
 namespace {

@@ -10,7 +10,7 @@
 #include <string>
 #include <string_view>
 
-#include "storage/disk/files.h"
+#include "base/bytes.h"
 
 namespace kv {
 

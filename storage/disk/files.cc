@@ -26,21 +26,6 @@ static_assert(kRecordHeadBytes == kKindBytes + kMagic.size() + 3 * sizeof(uint32
 constexpr size_t kFrameBytes = kRecordHeadBytes + sizeof(uint32_t);
 constexpr uint64_t kPieceBytes = size_t{1} << 20;
 
-uint64_t DecodeLittleEndian(std::string_view bytes) {
-  uint64_t value = 0;
-  for (size_t i = bytes.size(); i-- > 0;) {
-    value = (value << 8) | static_cast<unsigned char>(bytes[i]);
-  }
-  return value;
-}
-
-template <typename T>
-void PutInteger(std::string& bytes, T value) {
-  std::array<char, sizeof(T)> little{};
-  for (size_t i = 0; i < sizeof(T); ++i) little[i] = static_cast<char>(value >> (8 * i));
-  bytes.append(little.data(), little.size());
-}
-
 absl::Status RemoveTree(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
   for (const std::string& name : names) {
@@ -342,41 +327,6 @@ absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::s
 
 absl::Status WriteRecord(rocksdb::Env* env, const std::string& path, const Record& record) {
   return WriteFileAtomically(env, path, EncodeRecord(record));
-}
-
-void PutU8(std::string& bytes, uint8_t value) { bytes.push_back(static_cast<char>(value)); }
-void PutU32(std::string& bytes, uint32_t value) { PutInteger(bytes, value); }
-void PutU64(std::string& bytes, uint64_t value) { PutInteger(bytes, value); }
-
-void PutBytes(std::string& bytes, std::string_view value) {
-  PutU32(bytes, static_cast<uint32_t>(value.size()));
-  bytes.append(value);
-}
-
-std::string EncodeU64(uint64_t value) {
-  std::string bytes;
-  PutU64(bytes, value);
-  return bytes;
-}
-
-uint8_t ByteReader::U8() { return static_cast<uint8_t>(DecodeLittleEndian(Take(1))); }
-uint32_t ByteReader::U32() { return static_cast<uint32_t>(DecodeLittleEndian(Take(4))); }
-uint64_t ByteReader::U64() { return DecodeLittleEndian(Take(8)); }
-
-std::string_view ByteReader::Bytes() {
-  const uint32_t length = U32();
-  return Take(length);
-}
-
-std::string_view ByteReader::Take(size_t length) {
-  if (!ok_ || length > rest_.size()) {
-    ok_ = false;
-    rest_ = {};
-    return {};
-  }
-  const std::string_view taken = rest_.substr(0, length);
-  rest_.remove_prefix(length);
-  return taken;
 }
 
 }  // namespace kv

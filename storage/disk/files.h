@@ -15,6 +15,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "base/bytes.h"
 
 namespace rocksdb {
 class Env;
@@ -24,8 +25,6 @@ class WritableFile;
 }  // namespace rocksdb
 
 namespace kv {
-
-class ByteReader;
 
 // The repair instructions at the end of an error message about a member's corrupt data.
 inline constexpr std::string_view kReplaceMemberStep =
@@ -133,35 +132,5 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
 absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::string& path,
                                                  std::string_view kind);
 absl::Status WriteRecord(rocksdb::Env* env, const std::string& path, const Record& record);
-
-// These functions append fixed-width little-endian integers to `bytes`.
-void PutU8(std::string& bytes, uint8_t value);
-void PutU32(std::string& bytes, uint32_t value);
-void PutU64(std::string& bytes, uint64_t value);
-void PutBytes(std::string& bytes, std::string_view value);  // Appends a u32 length and the bytes.
-std::string EncodeU64(uint64_t value);  // Returns the bytes that PutU64 would append.
-// Appends a variable-length integer, as in Protocol Buffers.
-inline void PutVarint(std::string& bytes, uint64_t value) {
-  for (; value >= 0x80; value >>= 7) bytes.push_back(static_cast<char>(value | 0x80));
-  bytes.push_back(static_cast<char>(value));
-}
-
-// Decodes the output of PutU32 etc. After a read past the end, ok() is false and values are 0.
-class ByteReader {
- public:
-  explicit ByteReader(std::string_view bytes) : rest_(bytes) {}
-  uint8_t U8();
-  uint32_t U32();
-  uint64_t U64();
-  std::string_view Bytes();  // Reads what PutBytes wrote. Points into the input.
-  std::string_view Take(size_t length);
-  std::string_view rest() const { return rest_; }
-  bool ok() const { return ok_; }
-  bool AtEnd() const { return ok_ && rest_.empty(); }
-
- private:
-  std::string_view rest_;
-  bool ok_ = true;
-};
 
 }  // namespace kv

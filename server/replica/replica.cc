@@ -448,7 +448,7 @@ void Replica::HandleOutput(raft::Output&& output) {
     const PeerObservation observed{.by = output.lost->leader,
                                    .acknowledged = output.lost->acknowledged};
     parts_.fatal(
-        DataLoss("this disk is older than what its member acknowledged: {}; the member must rejoin "
+        DataLoss("the data directory is missing acknowledged writes: {}; the member must rejoin "
                  "the cluster with an empty data directory",
                  StaleEvidence(observed, core_.log().last_index(), self_.boot_epoch)));
   }

@@ -250,8 +250,7 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
   if (uuid != uuids_.end() && !uuid->second.empty() && uuid->second != theirs.node_uuid()) {
     return fmt::format(
         "member {:x} is registered with disk {}, but {} connected with disk {}: its data was lost "
-        "or replaced; "
-        "remove the member and add it again",
+        "or replaced; remove the member and add it again",
         theirs.member_id(), uuid->second, theirs.name(), theirs.node_uuid());
   }
   if (newest != newest_incarnations_.end() && newest->second.node_uuid == theirs.node_uuid() &&

@@ -27,7 +27,7 @@ const uint32_t kOldestVersionToJoin = kInitialClusterVersion;
 absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t newest) {
   if (version <= newest) return absl::OkStatus();
   return FailedPrecondition(
-      "{} needs machine version {}, but this release is too old: it supports at most version {}; "
+      "{} needs cluster version {}, but this release is too old: it supports at most version {}; "
       "use a newer release",
       subject, version, newest);
 }
@@ -35,9 +35,9 @@ absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t 
 absl::Status CheckClusterVersion(std::string_view subject, uint32_t version, uint32_t newest) {
   if (version != kInitialClusterVersion && version < kMinClusterVersion) {
     return FailedPrecondition(
-        "{} needs machine version {}, but this release is too new: it supports no version below "
-        "{}; go through kvd 0.3.0 first: start or restore the data with that release, and run it "
-        "on all members until \"kvctl status\" shows no upgrade in progress",
+        "{} needs cluster version {}, but this release is too new: it requires version {} or "
+        "later; go through kvd 0.3.0 first: start or restore the data with that release, and run "
+        "it on all members until \"kvctl status\" shows no upgrade in progress",
         subject, version, kMinClusterVersion);
   }
   return CheckCanApply(subject, version, newest);

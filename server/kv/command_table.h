@@ -36,7 +36,7 @@ struct CommandTraits {
   const google::protobuf::Descriptor* (*body)() = nullptr;
   Part part = Part::kStore;
   Issuer issuer = Issuer::kAdmin;
-  Alarms refused_by = Alarms::kNone;
+  Alarms blocked_by = Alarms::kNone;
   Reads reads = Reads::kNoKeys;
 };
 

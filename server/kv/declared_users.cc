@@ -97,7 +97,8 @@ UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
 
 absl::Status DeclareUsers(Users& state, const UserDeclaration& changes) {
   if (changes.revision() != state.revision) {
-    return absl::AbortedError("the users have changed since the leader compared them");
+    return absl::AbortedError(
+        "the users changed after the leader compared them with the users file");
   }
   ++state.revision;
   for (const std::string& name : changes.removed()) {

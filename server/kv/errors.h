@@ -16,17 +16,18 @@ inline constexpr StatusTag kQuotaExceededTag{"kvd/quota-exceeded"};
 
 // The error for a command whose body does not parse as the protobuf message `type`.
 inline absl::Status MalformedCommandError(std::string_view type) {
-  return InvalidArgument("malformed command: its body is not a {}; nothing was changed", type);
+  return InvalidArgument("malformed command: the body is not a valid {}; nothing was changed",
+                         type);
 }
 
 inline absl::Status UnknownKindError(uint32_t kind) {
-  return InvalidArgument("malformed command: its kind {} is unknown; nothing was changed", kind);
+  return InvalidArgument("malformed command: unknown kind {}; nothing was changed", kind);
 }
 
 // Tells the proposer that a lease revoke deleted only some of the lease's keys and must be proposed
 // again. This error is internal to kvd.
 inline absl::Status LeaseHasMoreError() {
-  return absl::AbortedError("the lease has too many keys for one command; revoke it again");
+  return absl::AbortedError("the lease has too many keys to delete at once; retry the revocation");
 }
 inline absl::Status PermissionDeniedError() { return ToStatus(api::Error::kPermissionDenied); }
 // The error for a read whose response is too large for a message.

@@ -234,7 +234,8 @@ absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
     RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
   if (store_.health() == raft::Health::kHealthy) return mvcc()->Checkpoint(path);
   const StateCorruption::Finding finding = options_.corruption->finding();
-  return DiskError(DataLoss("a damaged state is not copied: {}", finding.text), finding.type);
+  return DiskError(DataLoss("cannot copy a corrupt state database: {}", finding.text),
+                   finding.type);
 }
 
 absl::StatusOr<KvBackend::SnapshotCopy> KvBackend::Copy(const std::string& path) {
@@ -277,7 +278,7 @@ absl::StatusOr<KvBackend::CheckedState> KvBackend::StateAt(Index index) const {
   if (latest.applied_state().applied.index == index) return CheckedStateOf(latest);
   const MutexLock lock(mutex_);
   if (checked_.index == index) return checked_;
-  return absl::AbortedError("the state is at another log index");
+  return absl::AbortedError("the state is not available at the requested log index");
 }
 
 void KvBackend::ForgetSources(const Database* confirmed) {

@@ -91,7 +91,7 @@ absl::Status CheckNoStateExists(const KvStateMachineOptions& options) {
   ASSIGN_OR_RETURN(const auto version,
                    StateDirectory::ReadClusterVersion(options.env, options.data_dir));
   if (!version) return absl::OkStatus();
-  return AlreadyExists("{} already contains the state of a member; use an empty data directory",
+  return AlreadyExists("{} already contains a member's data; use an empty data directory",
                        options.data_dir);
 }
 
@@ -103,7 +103,7 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
   }
   if (command->min_version > cluster_version) {
     return InvalidArgument(
-        "malformed command: it needs machine version {}, but the cluster runs version {}; nothing "
+        "malformed command: it needs cluster version {}, but the cluster is at version {}; nothing "
         "was changed",
         command->min_version, cluster_version);
   }
@@ -231,7 +231,7 @@ absl::Status KvStateMachine::CreateFromSnapshot(const KvStateMachineOptions& opt
 
 absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::Open(
     KvStateMachineOptions options) {
-  KV_CHECK(options.work || options.read_only, "KvMachineOptions::work is not set");
+  KV_CHECK(options.work || options.read_only, "KvStateMachineOptions::work is not set");
   StateDirectory directory = DirectoryOf(options);
   ASSIGN_OR_RETURN(std::shared_ptr<Database> database, directory.Open());
   ASSIGN_OR_RETURN(std::shared_ptr<Mvcc> map, OpenMvcc(options, std::move(database)));
@@ -406,7 +406,7 @@ Reply KvStateMachine::ApplyEntry(Batch& batch, const Committed& committed,
     pending_.members = *std::move(members);
   } else {
     KV_CHECK(entry.kind == EntryKind::kEmpty,
-             fmt::format("entry {} has a kind that this kvd does not know", entry.index));
+             fmt::format("entry {} has an unknown kind", entry.index));
   }
   return {};
 }
@@ -478,8 +478,8 @@ Reply KvStateMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   const bool grows_past_limit =
       command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size();
   if (grows_past_limit) {
-    return ResourceExhausted("users and roles may take {} bytes together; delete some of them",
-                             kUsersBytesMax);
+    return ResourceExhausted(
+        "users and roles would exceed the limit of {} bytes; delete some first", kUsersBytesMax);
   }
   batch.AddCost(row.size());
   batch.SetMetadata(kUsersRow, std::move(row));
@@ -516,7 +516,7 @@ absl::Status KvStateMachine::CheckCommand(std::string_view bytes) const {
   // so again whenever the log is replayed.
   if (HasMoreFields(command->body, *traits->body(), options_.command_fields_max)) {
     return InvalidArgument(
-        "malformed command: its body is damaged or has more than {} fields (see --max-txn-ops); "
+        "malformed command: the body is corrupt or has more than {} fields (see --max-txn-ops); "
         "nothing was changed",
         options_.command_fields_max);
   }
@@ -541,7 +541,7 @@ Reply KvStateMachine::ExecuteClusterVersion(Batch& batch, const CommandView& com
     // release that is too old then sees the version in STATE and refuses to start.
     RequireDisk(directory_.RaiseClusterVersion(request.version()));
     const absl::Status supported =
-        CheckCanApply("the cluster", request.version(), options_.max_cluster_version);
+        CheckCanApply("the Raft log", request.version(), options_.max_cluster_version);
     KV_CHECK(supported.ok(), Message(supported));
     pending_.cluster_version = request.version();
     batch.SetMetadata(kClusterVersionRow, EncodeVersion(request.version()));
@@ -615,8 +615,8 @@ absl::Status KvStateMachine::InstallSnapshot(const Snapshot& snapshot) {
   const Position applied = next->applied_state().applied;
   if (applied != snapshot.manifest.position) {
     return DataLoss(
-        "the snapshot is damaged: its manifest names entry {} of term {}, but its database is at "
-        "entry {} of term {}; take a new snapshot",
+        "the snapshot is corrupt: its manifest specifies entry {} of term {}, but its database is "
+        "at entry {} of term {}; take a new snapshot",
         snapshot.manifest.position.index, snapshot.manifest.position.term, applied.index,
         applied.term);
   }

@@ -177,8 +177,8 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
   const int64_t share = std::max<int64_t>(kSharedLeases - of_others, 0) / 2;
   if (owned < share) return absl::OkStatus();
   return ResourceExhausted(
-      "too many leases: user {} owns {}, and its share is {}; revoke unused leases, or ask root to "
-      "check `kvctl lease owners`",
+      "too many leases: user {} owns {}, and its share is {}; revoke unused leases, or ask an "
+      "administrator to check `kvctl lease owners`",
       user, owned, share);
 }
 

@@ -28,7 +28,7 @@ constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
 // short so that renewals are still answered when the log is full.
 constexpr absl::Duration kClearCheckpointTimeout = absl::Seconds(1);
 // The delay before retrying an expiry that an alarm has blocked.
-constexpr absl::Duration kRefusedRetryInterval = absl::Seconds(1);
+constexpr absl::Duration kBlockedExpiryRetryInterval = absl::Seconds(1);
 // These limits keep a mass expiry from crowding out client writes.
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
@@ -277,7 +277,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   if (result.error == ReplicaError::kNone) {
     // The command was committed, but the state machine rejected it because of an alarm.
     COVER("lease.expiry_refused");
-    loop_->PostAfter(kRefusedRetryInterval, [this, term, leases] {
+    loop_->PostAfter(kBlockedExpiryRetryInterval, [this, term, leases] {
       loop_->AssertCurrent();
       if (term == term_ && established_) ExpireAgain(leases);
     });
@@ -320,7 +320,7 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
                          PeerCompletion caller) {
   kvd::internal::LeaseCall call;
   if (!ParseFromPeer(request, call)) {
-    return caller.Answer(absl::UnavailableError("malformed request about a lease"));
+    return caller.Answer(absl::UnavailableError("malformed lease request"));
   }
   std::optional<LeaseClient> client;
   if (call.has_users_revision()) {

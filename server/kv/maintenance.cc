@@ -69,7 +69,7 @@ Reply DoRestartLock(MaintenanceState& state, const CommandView& command) {
     return {};
   }
   if (state.has_permit() && !same_member) {
-    return FailedPrecondition("member {:x} has the permit to stop", held.member_id());
+    return FailedPrecondition("member {:x} holds the restart lock", held.member_id());
   }
   *state.mutable_permit() = request;
   // Drop fields from newer kvd versions, so that all members store the same bytes.
@@ -189,10 +189,10 @@ Reply ChangeMaintenance(MaintenanceState& state, const CommandView& command, Rev
 absl::Status CheckAlarms(const MaintenanceState& state, const CommandView& command) {
   if (state.alarms().empty()) return absl::OkStatus();
   using Alarms = CommandTraits::Alarms;
-  const Alarms refused_by = TraitsOf(command.kind).value_or(CommandTraits()).refused_by;
-  if (refused_by == Alarms::kNone) return absl::OkStatus();
+  const Alarms blocked_by = TraitsOf(command.kind).value_or(CommandTraits()).blocked_by;
+  if (blocked_by == Alarms::kNone) return absl::OkStatus();
   if (HasAlarm(state, etcdserverpb::CORRUPT)) return ToStatus(api::Error::kCorrupt);
-  if (HasAlarm(state, etcdserverpb::NOSPACE) && refused_by == Alarms::kAll && MayAddData(command)) {
+  if (HasAlarm(state, etcdserverpb::NOSPACE) && blocked_by == Alarms::kAll && MayAddData(command)) {
     return ToStatus(api::Error::kNoSpace);
   }
   return absl::OkStatus();

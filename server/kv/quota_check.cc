@@ -15,20 +15,21 @@ bool ExceedsLimit(int64_t usage, int64_t limit) { return limit > 0 && usage > li
 absl::Status QuotaError(const Quota& quota, std::string_view why, std::string_view advice,
                         std::string_view flag) {
   return kQuotaExceededTag.AddTo(
-      ResourceExhausted("quota exceeded for prefix \"{}\": {}{}{}, or have root raise {} with "
-                        "\"kvctl quota set\"",
-                        absl::CHexEscape(quota.prefix), why, kAdviceSeparator, advice, flag),
+      ResourceExhausted(
+          "quota exceeded for prefix \"{}\": {}{}{}, or ask an administrator to raise {} with "
+          "\"kvctl quota set\"",
+          absl::CHexEscape(quota.prefix), why, kAdviceSeparator, advice, flag),
       quota.prefix);
 }
 
 absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& usage, int64_t needed) {
   const std::string history_note =
-      quota.measured ? fmt::format("{} % of the use is history",
+      quota.measured ? fmt::format("{}% of the usage is history",
                                    100 * usage.history_bytes / std::max<int64_t>(usage.bytes(), 1))
-                     : "its older data is still being measured";
+                     : "existing data is still being measured";
   const char* advice = "compact the history";
   if (needed > quota.bytes) {
-    advice = "write less at once";
+    advice = "send a smaller request";
   } else if (usage.live_bytes + needed > quota.bytes) {
     advice = "delete keys and compact the history";
   }
@@ -105,7 +106,7 @@ absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes) {
 
 absl::Status RateError(const Quota& quota) {
   return QuotaError(quota, fmt::format("{} {}", kRateLimitText, quota.writes_per_second),
-                    "retry after a pause", "--writes-per-second");
+                    "retry later", "--writes-per-second");
 }
 
 }  // namespace kv

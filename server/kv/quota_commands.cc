@@ -14,8 +14,9 @@ namespace {
 // leader would revert the change.
 absl::Status CheckMayChange(const Quotas::Entry& entry, const CommandView& command) {
   if (!entry.declared || !command.user) return absl::OkStatus();
-  return FailedPrecondition("the members' settings declare the quota of {}; change it there",
-                            QuoteForLog(entry.prefix));
+  return FailedPrecondition(
+      "the quota for {} is declared in the server configuration; change it there",
+      QuoteForLog(entry.prefix));
 }
 
 absl::Status SetQuota(Batch& batch, const CommandView& command, Index log_index) {
@@ -45,7 +46,7 @@ absl::Status RemoveQuota(Batch& batch, const CommandView& command) {
   // A command without a user comes from the leader, and may remove only a declared quota. Otherwise
   // a leader acting on stale state could remove a quota that a client has since created.
   if (!index || (!command.user && !quotas[*index].declared)) {
-    return NotFound("no quota has the prefix {}; \"kvctl quota list\" shows the prefixes",
+    return NotFound("no quota found for prefix {}; see \"kvctl quota list\"",
                     QuoteForLog(request.prefix()));
   }
   RETURN_IF_ERROR(CheckMayChange(quotas[*index], command));
@@ -75,11 +76,11 @@ absl::Status CorrectQuotas(Batch& batch, const CommandView& command, Index log_i
 
 absl::Status CheckQuota(const Quota& quota) {
   if (quota.prefix.empty() || quota.prefix.size() > kQuotaPrefixBytesMax) {
-    return InvalidArgument("the prefix of a quota must have 1 to {} bytes, but has {}",
+    return InvalidArgument("a quota prefix must be 1 to {} bytes long, got {}",
                            kQuotaPrefixBytesMax, quota.prefix.size());
   }
   if (std::min({quota.bytes, quota.keys, quota.writes_per_second}) >= 0) return absl::OkStatus();
-  return InvalidArgument("the quota of {} has a negative limit; use 0 for no limit",
+  return InvalidArgument("the quota for {} has a negative limit; use 0 for no limit",
                          QuoteForLog(quota.prefix));
 }
 
@@ -87,13 +88,12 @@ absl::Status CheckRoomForQuota(const Quotas& quotas, const std::string& prefix) 
   if (quotas.FindPrefix(prefix)) return absl::OkStatus();
   if (const std::optional<size_t> other = quotas.FindOverlap(RangeOfPrefix(prefix))) {
     return FailedPrecondition(
-        "the prefix {} overlaps the quota of {}, but a key can have only one quota; remove that "
+        "the prefix {} overlaps the quota for {}, and a key can have only one quota; remove that "
         "quota first",
         QuoteForLog(prefix), QuoteForLog(quotas[*other].prefix));
   }
   if (quotas.size() < kQuotasMax) return absl::OkStatus();
-  return FailedPrecondition("the cluster has {} quotas, which is the limit; remove one first",
-                            kQuotasMax);
+  return FailedPrecondition("too many quotas: the limit is {}; remove one first", kQuotasMax);
 }
 
 kvd::v1::Quota QuotaMessage(const Quota& quota) {

@@ -317,7 +317,7 @@ absl::Status RangePages::Sort() {
   const absl::Status status = AnswerRange(ReadSource(view_), *request_, sort_bytes_max_, *sorted_);
   if (absl::IsResourceExhausted(status)) {
     return ResourceExhausted(
-        "to sort the range takes more than {} bytes; set a limit, or remove the sort target",
+        "sorting the range needs more than {} bytes; set a limit, or remove the sort target",
         sort_bytes_max_);
   }
   RETURN_IF_ERROR(status);

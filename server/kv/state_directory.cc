@@ -56,14 +56,13 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
       space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
   const bool well_formed = version.value_or(0) != 0 && *text == name + VersionSuffix(*version);
   if (!NumberOf(name) || !well_formed) {
-    return DataLoss(
-        "{} is damaged: it does not contain the name of a state directory and its version", path);
+    return DataLoss("{} is corrupt: expected a state directory name and a cluster version", path);
   }
   return State{.name = name, .cluster_version = *version};
 }
 
 absl::Status StateDirectory::WriteStateFile(State& state, uint32_t cluster_version) {
-  // Never write a version below the minimum, or the member would refuse to start again. Such
+  // Never write a version below the minimum, or the member would fail to start again. Such
   // versions occur while an old log is replayed.
   cluster_version = std::max(cluster_version, kMinClusterVersion);
   const std::string version = VersionSuffix(cluster_version);
@@ -120,7 +119,7 @@ absl::Status StateDirectory::CheckStateFile(rocksdb::Env* env, const std::string
   if (state.name.empty()) return DataLoss("{}/{} is missing", data_dir, kStateFile);
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, data_dir + "/" + state.name));
   if (exists) return absl::OkStatus();
-  return DataLoss("the state database {0}/{1}, which {0}/{2} names, is missing", data_dir,
+  return DataLoss("the state database {0}/{1} is missing (referenced by {0}/{2})", data_dir,
                   state.name, kStateFile);
 }
 

@@ -18,7 +18,7 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max
                    view.GetMetadata(kMaintenanceRow));
   auto maintenance = std::make_shared<MaintenanceState>();
   if (!decoded || !maintenance->ParseFromString(maintenance_row.value_or(""))) {
-    return CorruptStateError("has no valid list of members");
+    return CorruptStateError("has a missing or malformed member list or maintenance state");
   }
   metadata.members = *std::move(decoded);
   metadata.maintenance = std::move(maintenance);
@@ -29,7 +29,7 @@ absl::StatusOr<StateMetadata> StateMetadata::Read(const View& view, uint32_t max
   ASSIGN_OR_RETURN(Users users, UsersOf(view));
   ASSIGN_OR_RETURN(const std::optional<std::string> tokens_row, view.GetMetadata(kTokensRow));
   std::optional<TokenExpiries> token_expiries = DecodeTokenExpiries(tokens_row.value_or(""));
-  if (!token_expiries) return CorruptStateError("has no valid list of ended tokens");
+  if (!token_expiries) return CorruptStateError("has malformed token expiry times");
   metadata.users = std::make_shared<Users>(std::move(users));
   metadata.token_expiries = std::make_shared<TokenExpiries>(*std::move(token_expiries));
   return metadata;

@@ -68,7 +68,7 @@ absl::Status ReservedLeaseIdError() {
 
 absl::Status TtlLeaseRevokeError() {
   return absl::FailedPreconditionError(
-      "the lease is shared by keys with a TTL and can't be revoked; delete your keys instead");
+      "the lease is shared by keys with a TTL and cannot be revoked; delete your keys instead");
 }
 
 int64_t RoundUpTtl(int64_t ttl) {

@@ -41,7 +41,7 @@ class CommandWork {
     keys_ += keys;
     if (!limits_ || keys_ <= limits_->keys) return absl::OkStatus();
     return ResourceExhausted(
-        "the request compares and deletes more than {} keys, the limit for one request; nothing "
+        "the request compares or deletes more than {} keys (the per-request limit); nothing "
         "was changed; use smaller ranges, or delete them with \"kvctl del --in-parts\"",
         limits_->keys);
   }
@@ -49,24 +49,24 @@ class CommandWork {
     deletion_bytes_ += MemoryToDelete(key, record);
     if (!counts_bytes() || deletion_bytes_ <= *limits_->deletion_bytes) return absl::OkStatus();
     return ResourceExhausted(
-        "to delete these keys takes more than {} bytes of memory, the limit for one request; "
-        "nothing was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+        "deleting these keys needs more than {} bytes of memory (the per-request limit); nothing "
+        "was changed; delete them in batches, for example with \"kvctl del --in-parts\"",
         *limits_->deletion_bytes);
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
     if (!limits_ || kept_bytes_ <= kIgnoreValueBytesMax) return absl::OkStatus();
     return ResourceExhausted(
-        "the transaction keeps values of more than {} bytes with ignore_value, the limit for one "
-        "transaction; nothing was changed; split it into smaller ones",
+        "the transaction rewrites more than {} bytes of values with ignore_value (the "
+        "per-transaction limit); nothing was changed; split it into smaller ones",
         kIgnoreValueBytesMax);
   }
   absl::Status CompareBytes(uint64_t bytes) {
     compared_bytes_ += bytes;
     if (!limits_ || compared_bytes_ <= kComparedBytesMax) return absl::OkStatus();
     return ResourceExhausted(
-        "the transaction compares keys and values of more than {} bytes, the limit for one "
-        "transaction; nothing was changed; compare revisions, or use smaller ranges",
+        "the transaction compares more than {} bytes of keys and values (the per-transaction "
+        "limit); nothing was changed; compare revisions, or use smaller ranges",
         kComparedBytesMax);
   }
 
@@ -383,7 +383,7 @@ void Range(Batch& batch, const RangeRequest& request, ReplyBudget& budget,
   batch.LimitRows(nullptr);
   if (budget.rows == 0) {
     budget.refusal = AppliedWithoutResponse(fmt::format(
-        "its ranges pass more than {} keys, or too many large values; read them with Range",
+        "its reads scan more than {} keys or too many large values; use separate Range requests",
         kReadRowsMax));
     return;
   }
@@ -476,13 +476,13 @@ class ReplyEstimate {
                      MeasureRange(at > 0 ? view_.AtRevision(at) : view_, request, left_));
     if (size.bytes > left_.bytes) {
       return ResourceExhausted(
-          "the response would be larger than {} bytes, the limit for a write; nothing was changed; "
-          "use smaller ranges, omit prev_kv, or delete with \"kvctl del --in-parts\"",
+          "the response would be larger than {} bytes (the limit for write requests); nothing was "
+          "changed; use smaller ranges, omit prev_kv, or delete with \"kvctl del --in-parts\"",
           bytes_max_);
     }
     if (size.keys > left_.keys) {
       return ResourceExhausted(
-          "the ranges of the request pass more than {} keys, the limit for a write; nothing was "
+          "the request scans more than {} keys (the limit for write requests); nothing was "
           "changed; use smaller ranges, or delete with \"kvctl del --in-parts\"",
           kReadRowsMax);
     }

@@ -141,7 +141,7 @@ absl::Status SetRootPassword(Users& state, const kvd::internal::Password& reques
   User& root = state.users[kRoot];
   // This is a compare-and-swap, because several members may try to set the password at once.
   if (root.password_hash != request.replaced_hash()) {
-    return absl::AbortedError("another member has set the password of root");
+    return absl::AbortedError("another member has already set the root password");
   }
   root.no_password = false;
   root.roles.insert(kRoot);
@@ -216,7 +216,7 @@ absl::Status ChangeUsers(Users& state, const CommandView& command) {
     case kvd::internal::DECLARE_USERS:
       return with(DeclareUsers);
     default:
-      return MalformedCommandError("change of users");
+      return MalformedCommandError("user or role change");
   }
 }
 

@@ -157,7 +157,7 @@ bool KeyIterator::ReadValue() {
 bool KeyIterator::ChargeRows(uint64_t rows) {
   if (!status_.ok()) return false;
   if (meter_ == nullptr || meter_->Charge(rows)) return true;
-  status_ = ResourceExhausted("the read passes too many rows");
+  status_ = ResourceExhausted("the read scans too many rows");
   return false;
 }
 

@@ -112,7 +112,7 @@ absl::Status KeySearch::AddFiles(rocksdb::DB& db, const rocksdb::ReadOptions& vi
   // Fail if the set of files changed meanwhile, because a compacted-away file would look corrupt.
   db.GetIntProperty(rocksdb::DB::Properties::kCurrentSuperVersionNumber, &after);
   if (before == after) return absl::OkStatus();
-  return absl::UnavailableError("the files of the database changed during the read; try again");
+  return absl::UnavailableError("the database files changed during the read; try again");
 }
 
 }  // namespace kv

@@ -27,7 +27,7 @@ bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->t
 
 absl::Status CorruptStateError(std::string_view what) {
   return DiskError(DataLoss(
-      "the state database (member/state-* in the data directory) is damaged: it {}", what));
+      "the state database (member/state-* in the data directory) is corrupt: it {}", what));
 }
 
 absl::Status CompactedError() {
@@ -61,14 +61,14 @@ absl::StatusOr<AppliedState> DecodeAppliedState(std::string_view bytes) {
   state.digest = reader.U64();
   if (!reader.AtEnd()) state.time_ms = static_cast<int64_t>(reader.U64());
   if (!reader.AtEnd() || state.revision < 1 || state.compacted > state.revision || state.keys < 0) {
-    return CorruptStateError("has a malformed head");
+    return CorruptStateError("has a malformed applied position");
   }
   return state;
 }
 
 absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data) {
   ASSIGN_OR_RETURN(const std::optional<std::string> row, data.Get(MetadataKey(kAppliedStateRow)));
-  if (!row) return CorruptStateError("does not contain its applied position");
+  if (!row) return CorruptStateError("is missing the applied position");
   return DecodeAppliedState(*row);
 }
 
@@ -112,12 +112,12 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   loaded.data = database->View();
   ASSIGN_OR_RETURN(const std::optional<std::string> format,
                    loaded.data->Get(MetadataKey(kFormatRow)));
-  if (!format) return CorruptStateError("is empty, or kvd did not write it");
+  if (!format) return CorruptStateError("is empty or was not created by kvd");
   RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
   ASSIGN_OR_RETURN(loaded.state, ReadAppliedState(*loaded.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
                    loaded.data->Get(MetadataKey(kCompactionRow)));
-  if (!compaction) return CorruptStateError("does not contain its compacted position");
+  if (!compaction) return CorruptStateError("is missing the compaction state");
   ASSIGN_OR_RETURN(loaded.compaction, DecodeCompaction(*compaction));
   ASSIGN_OR_RETURN(const bool has_counts, LoadCounts(loaded));
   if (!has_counts) RETURN_IF_ERROR(RebuildCounts(loaded));
@@ -126,7 +126,7 @@ absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> datab
   ASSIGN_OR_RETURN(loaded.quotas, ReadQuotas(*loaded.data, loaded.state.revision));
   ASSIGN_OR_RETURN(loaded.leases, ReadLeases(*loaded.data));
   ASSIGN_OR_RETURN(const std::optional<std::string> size, loaded.data->Get(MetadataKey(kSizeRow)));
-  if (!size) return CorruptStateError("does not contain its size");
+  if (!size) return CorruptStateError("is missing the data size");
   loaded.row_bytes = ByteReader(*size).U64();
 
   // make_shared cannot call the private constructor.
@@ -191,7 +191,7 @@ absl::Status Mvcc::RebuildCounts(LoadedState& loaded) {
   RETURN_IF_ERROR(keys->status());
   if (counts.keys() != loaded.state.keys) {
     return CorruptStateError(
-        fmt::format("has {} keys, but its head says {}", counts.keys(), loaded.state.keys));
+        fmt::format("has {} keys, but its metadata records {}", counts.keys(), loaded.state.keys));
   }
   loaded.counts = std::move(counts);
   return absl::OkStatus();
@@ -351,7 +351,7 @@ absl::StatusOr<Mvcc::Current> Mvcc::GetCurrent(std::string_view key) const {
 absl::StatusOr<AppliedState> Mvcc::DurableState() const {
   ASSIGN_OR_RETURN(const std::optional<std::string> row,
                    database_->GetPersisted(MetadataKey(kAppliedStateRow)));
-  if (!row) return CorruptStateError("has no durable head");
+  if (!row) return CorruptStateError("has no applied position on disk");
   return DecodeAppliedState(*row);
 }
 
@@ -361,7 +361,7 @@ Revision Mvcc::compaction_finished() const {
 }
 
 absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
-  KV_CHECK(batch.sub_ == 0, "a command of the batch has no Finish");
+  KV_CHECK(batch.sub_ == 0, "Batch::Finish was not called");
   batch.state_.applied = applied;
   batch.state_.digest = digest;
   if (batch.changes_quotas_) {
@@ -413,7 +413,7 @@ void Mvcc::Publish(const Batch& batch) {
         (IsLive(pending.versions.back()) ? 1 : 0) - (pending.base != nullptr ? 1 : 0);
     if (delta != 0) KV_CHECK(counts_.Add(key, delta), "a bucket has a negative number of keys");
   }
-  KV_CHECK(counts_.keys() == state_.keys, "the key counts do not match the head");
+  KV_CHECK(counts_.keys() == state_.keys, "the key counts do not match the applied state");
   for (const auto& [id, lease] : batch.leases_) {
     if (lease) {
       leases_.insert_or_assign(id, *lease);

@@ -173,7 +173,7 @@ class View {
   View AtRevision(Revision revision) const;
   // Returns a copy with a scan cache (storage/db/scan_cache.h). The copy is not thread-safe.
   View WithCachedScans() const;
-  // Returns a copy whose long reads can be cancelled. They poll `wanted` every few thousand rows
+  // Returns a copy whose long reads can be canceled. They poll `wanted` every few thousand rows
   // and fail with Cancelled if it returns false. An empty function never cancels.
   View WithCancel(std::function<bool()> wanted) const;
   // Returns a copy that accounts for the memory of results. Code that builds a result from the view

@@ -196,12 +196,12 @@ void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_p
 void RecordCache::EvictOne(Shard& shard) {
   // The clock hand visits 8 adjacent slots, then jumps. A linear sweep would leave the slots ahead
   // of it densely filled, which lengthens probes. kJump is odd, so the hand reaches every group.
-  constexpr size_t kNeighbours = 8;
+  constexpr size_t kNeighbors = 8;
   constexpr size_t kJump = 0x9e3779b1;
   while (true) {
     const size_t step = shard.hand++;
-    const size_t group = step / kNeighbours * kJump;
-    const size_t at = (group * kNeighbours + step % kNeighbours) & (shard.slots.size() - 1);
+    const size_t group = step / kNeighbors * kJump;
+    const size_t at = (group * kNeighbors + step % kNeighbors) & (shard.slots.size() - 1);
     Slot& slot = shard.slots[at];
     if (slot.entry == nullptr) continue;
     if (!slot.used) return Erase(shard, at);

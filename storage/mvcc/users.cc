@@ -106,7 +106,7 @@ std::optional<Users> DecodeUsers(std::string_view bytes) {
 absl::StatusOr<Users> UsersOf(const View& state) {
   ASSIGN_OR_RETURN(const std::optional<std::string> row, state.GetMetadata(kUsersRow));
   std::optional<Users> users = row ? DecodeUsers(*row) : Users();
-  if (!users) return CorruptStateError("has no valid list of users");
+  if (!users) return CorruptStateError("has a malformed user list");
   return *std::move(users);
 }
 

@@ -31,11 +31,11 @@ class CancelCheck {
   void CountMoves(size_t moves) {
     if (Add(moves) < kMovesBetweenChecks) return;
     moves_ = 0;
-    if (!wanted_()) cancelled_ = true;
+    if (!wanted_()) canceled_ = true;
   }
   void CountBytes(size_t bytes) { Add(bytes / kBytesPerMove); }
-  bool cancelled() const { return cancelled_; }
-  static absl::Status Error() { return absl::CancelledError("the read was cancelled"); }
+  bool canceled() const { return canceled_; }
+  static absl::Status Error() { return absl::CancelledError("the read was canceled"); }
 
  private:
   // Adds to moves_ with a separate load and store, because an atomic increment per row would be
@@ -48,7 +48,7 @@ class CancelCheck {
 
   const std::function<bool()> wanted_;
   std::atomic<size_t> moves_ = 0;  // The number of cursor moves since the last check.
-  std::atomic<bool> cancelled_ = false;
+  std::atomic<bool> canceled_ = false;
 };
 
 // A view whose reads fail after a cancellation.
@@ -61,14 +61,14 @@ class CancellableView final : public DatabaseView {
     absl::StatusOr<std::optional<std::string>> value = data_->Get(key);
     if (value.ok() && *value) check_->CountBytes((*value)->size());
     check_->CountMoves(1);
-    if (check_->cancelled()) return CancelCheck::Error();
+    if (check_->canceled()) return CancelCheck::Error();
     return value;
   }
   absl::Status GetMany(std::span<const std::string> keys, VisitRow visit) const override {
     return data_->GetMany(keys, [&](std::optional<std::string_view> value) {
       if (value) check_->CountBytes(value->size());
       check_->CountMoves(1);
-      return check_->cancelled() ? CancelCheck::Error() : visit(value);
+      return check_->canceled() ? CancelCheck::Error() : visit(value);
     });
   }
   std::unique_ptr<Cursor> NewCursor(std::string_view lower, std::string_view upper) const override {
@@ -105,7 +105,7 @@ class CancellableView final : public DatabaseView {
       rows_->Prev();
       check_->CountMoves(1);
     }
-    bool Valid() const override { return !check_->cancelled() && rows_->Valid(); }
+    bool Valid() const override { return !check_->canceled() && rows_->Valid(); }
     std::string_view key() const override { return rows_->key(); }
     std::string_view value() const override {
       const std::string_view value = rows_->value();
@@ -113,7 +113,7 @@ class CancellableView final : public DatabaseView {
       return value;
     }
     absl::Status status() const override {
-      return check_->cancelled() ? CancelCheck::Error() : rows_->status();
+      return check_->canceled() ? CancelCheck::Error() : rows_->status();
     }
 
    private:

@@ -73,7 +73,7 @@ def test_a_new_disk_does_not_get_the_damage_of_the_leader():
         )
 
         def has_value():
-            assert not re.search("is damaged", new.log())
+            assert not re.search("is corrupt", new.log())
             cluster.kvctl("move-leader", sound_id, endpoints=leader.endpoint, check=False)
             return SMALL in cluster.kvctl("get", "k", endpoints=new.endpoint, check=False, timeout="2s").stdout
 

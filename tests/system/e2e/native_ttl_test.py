@@ -42,7 +42,7 @@ def test_users_share_a_lease_but_cannot_disturb_each_other(new_cluster):
     bob.do("KV/Put", key="bob/a", value="again", ignore_lease=True)
 
     for client in root, bob:
-        assert "can't be revoked" in client.ask("Lease/LeaseRevoke", ID=lease)
+        assert "cannot be revoked" in client.ask("Lease/LeaseRevoke", ID=lease)
         assert "reserved" in client.ask("Lease/LeaseGrant", ID=lease + 1, TTL=60)
         assert client.do("Lease/LeaseTimeToLive", ID=lease).TTL == ttl
     assert bob.ask("Lease/LeaseTimeToLive", ID=lease, keys=True) == DENIED

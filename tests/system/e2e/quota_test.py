@@ -33,7 +33,7 @@ def test_history_fills_a_quota_and_the_advice_frees_it(cluster, new_cluster):
     client.do(SET, prefix="/shop/", bytes=8000)
     assert (use(client).bytes, use(client).history_bytes) == (6000, 4000)
     revision = client.do("KV/Put", **put).header.revision
-    assert "75 % of the use is history; nothing was changed; compact the history" in client.ask("KV/Put", **put)
+    assert "75% of the usage is history; nothing was changed; compact the history" in client.ask("KV/Put", **put)
     assert use(client).refusals == 1
     assert accepts(client, key="/shop0")
 
@@ -104,7 +104,7 @@ def test_only_root_changes_quotas_and_a_tenant_sees_its_own(new_cluster):
     assert shop.ask("KV/Put", key="/bank/k") == DENIED
     assert [each.quota.prefix for each in shop.do(LIST).quotas] == [b"/shop/"]
     assert not accepts(root, key="/shop/k")
-    assert 'overlaps the quota of "/shop/"' in root.ask(SET, prefix="/shop/a/")
+    assert 'overlaps the quota for "/shop/"' in root.ask(SET, prefix="/shop/a/")
     root.do(REMOVE, prefix="/shop/")
     root.do(SET, prefix="/shop/a/")
     assert accepts(shop, key="/shop/k")

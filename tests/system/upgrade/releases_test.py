@@ -29,8 +29,8 @@ from kvdtest.releases import (
 )
 from kvdtest.stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
 
-TOO_OLD = r"needs machine version \d+, but this release is too old"
-TOO_NEW = r"needs machine version \d+, but this release is too new"
+TOO_OLD = r"needs cluster version \d+, but this release is too old"
+TOO_NEW = r"needs cluster version \d+, but this release is too new"
 
 
 def check(start):

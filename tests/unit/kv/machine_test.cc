@@ -239,11 +239,11 @@ TEST_CASE("a missing or invalid state directory is refused") {
     return std::string(Message(machine.status()));
   };
   std::ofstream(state) << "state-000009\n";
-  CHECK(refusal().find("state-000009, which") != std::string::npos);
+  CHECK(refusal().find("state-000009 is missing") != std::string::npos);
   std::ofstream(state) << "state-000001 03\n";  // One bit differs from "02".
-  CHECK(refusal().find("STATE is damaged") != std::string::npos);
+  CHECK(refusal().find("STATE is corrupt") != std::string::npos);
   std::ofstream(state) << "../../etc\n";
-  CHECK(refusal().find("does not contain the name of a state directory") != std::string::npos);
+  CHECK(refusal().find("expected a state directory name") != std::string::npos);
   const auto version = [&fixture] {
     return StateDirectory::ReadClusterVersion(fixture.options().env, fixture.options().data_dir);
   };
@@ -311,7 +311,7 @@ TEST_CASE("a command takes effect only once the cluster has the version that it 
     const std::string command = EncodeCommand(PUT, PutOf("a", "1").SerializeAsString(), 2);
     return fixture.Apply({fixture.Append(EntryKind::kCommand, command)}).front().status;
   };
-  CHECK(Describe(put()).find("it needs machine version 2") != std::string::npos);
+  CHECK(Describe(put()).find("it needs cluster version 2") != std::string::npos);
   kvd::internal::ClusterVersion version;
   version.set_version(2);
   REQUIRE(fixture.Do(CLUSTER_VERSION, version).status.ok());
@@ -336,7 +336,7 @@ TEST_CASE("STATE names a supported version while a member replays a log through 
         kMinClusterVersion);
 }
 
-TEST_CASE("STATE names the machine version, however the state has reached it") {
+TEST_CASE("STATE names the cluster version, however the state has reached it") {
   const uint32_t next = kMinClusterVersion + 1;
   const auto named = [](const MachineFixture& fixture) {
     return StateDirectory::ReadClusterVersion(fixture.options().env, fixture.path()).value();
@@ -415,7 +415,7 @@ TEST_CASE("a damaged body ends no member") {
   fixture.CrashAndRecover();
 }
 
-TEST_CASE("a member stops when the cluster needs a newer machine version") {
+TEST_CASE("a member stops when the cluster needs a newer cluster version") {
   struct Stopped {
     std::string why;
   };
@@ -434,7 +434,7 @@ TEST_CASE("a member stops when the cluster needs a newer machine version") {
           version.version());
   }
   TheCheckHook() = nullptr;
-  CHECK(why.find("the cluster needs machine version") != std::string::npos);
+  CHECK(why.find("the Raft log needs cluster version") != std::string::npos);
 }
 
 TEST_CASE("a run ends early when its commands write much, and a crash there loses nothing") {
@@ -486,7 +486,7 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
     return Describe(reply.status);
   };
   constexpr std::string_view kTooMany =
-      "RESOURCE_EXHAUSTED: the request compares and deletes more than 100000 keys";
+      "RESOURCE_EXHAUSTED: the request compares or deletes more than 100000 keys";
 
   CHECK(refusal(DELETE_RANGE, DeletionOf(0, kCount)).starts_with(kTooMany));
   etcdserverpb::TxnRequest compare;
@@ -515,7 +515,7 @@ TEST_CASE("a command that compares, deletes or reads too many keys is refused") 
   }
   *reads.add_success()->mutable_request_put() = PutOf("put", "beside");
   CHECK(Describe(PrecheckWrite(fixture.store().Latest(), reads, {}, kReplyBytesMax).status())
-            .starts_with("RESOURCE_EXHAUSTED: the ranges of the request pass more than 200000"));
+            .starts_with("RESOURCE_EXHAUSTED: the request scans more than 200000"));
   CHECK(
       Describe(fixture.Do(TXN, reads).status).starts_with("UNKNOWN: the request was applied, but"));
   CHECK(Value(fixture.store(), "put") == "beside");
@@ -567,7 +567,7 @@ TEST_CASE("a command's limit of memory refuses a deletion, but older commands ha
   CHECK(fixture.store().applied_state().keys == 0);
 }
 
-TEST_CASE("a large deletion needs machine version 2, in the command and in the cluster") {
+TEST_CASE("a large deletion needs cluster version 2, in the command and in the cluster") {
   constexpr int kCount = static_cast<int>(kCommandKeysMax) + 1000;
   MachineFixture fixture;
   PutKeys(fixture, kCount);
@@ -621,7 +621,7 @@ TEST_CASE("a transaction that writes too many old values again is refused") {
   }
   const Revision revision = fixture.store().applied_state().revision;
   const Reply refused = fixture.Do(TXN, txn);
-  CHECK(Describe(refused.status).find("with ignore_value, the limit") != std::string::npos);
+  CHECK(Describe(refused.status).find("with ignore_value") != std::string::npos);
   CHECK(fixture.store().applied_state().revision == revision);
   txn.mutable_success()->RemoveLast();
   CHECK(fixture.Do(TXN, txn).status.ok());

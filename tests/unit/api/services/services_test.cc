@@ -755,7 +755,7 @@ TEST_CASE("a response above the size limit fails, but can be streamed") {
   grpc::ClientContext sorting;
   const auto refused = member.kv().RangeStream(&sorting, sorted);
   CHECK_FALSE(refused->Read(&chunk));
-  CHECK(refused->Finish().error_message().starts_with("to sort the range takes more than"));
+  CHECK(refused->Finish().error_message().starts_with("sorting the range needs more than"));
 }
 
 TEST_CASE("without a leader, a write fails by its client's deadline") {

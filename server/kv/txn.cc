@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "absl/container/inlined_vector.h"
 #include "base/coverage.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
@@ -156,27 +157,35 @@ absl::StatusOr<bool> EvaluateCompare(const ReadSource& source, const Compare& co
   return found_key || EvaluateForMissingKey(compare);
 }
 
-// Records which branch a transaction and each of its nested transactions take, in pre-order. True
-// stands for the `success` branch.
-using Path = std::vector<bool>;
+// What a transaction and its nested transactions do, given the results of their comparisons.
+struct TxnPlan {
+  // The branch that each transaction takes, in pre-order. True stands for the `success` branch.
+  using Path = absl::InlinedVector<bool, 16>;
+  Path path;
+  // The reads, puts and deletions in those branches, in order.
+  absl::InlinedVector<const RequestOp*, 128> ops;
+};
+
+// Reads the branches of a path in order, during a later pass over the same transaction.
+using PathReader = TxnPlan::Path::const_iterator;
 
 absl::Status EvaluateCompares(const ReadSource& source, const TxnRequest& request,
-                              CommandWork& work, Path& path) {
+                              CommandWork& work, TxnPlan& plan) {
   bool succeeded = true;
   for (const Compare& compare : request.compare()) {
     ASSIGN_OR_RETURN(succeeded, EvaluateCompare(source, compare, work));
     if (!succeeded) break;
   }
-  path.push_back(succeeded);
+  plan.path.push_back(succeeded);
   for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
-    if (!op.has_request_txn()) continue;
-    RETURN_IF_ERROR(EvaluateCompares(source, op.request_txn(), work, path));
+    if (op.has_request_txn()) {
+      RETURN_IF_ERROR(EvaluateCompares(source, op.request_txn(), work, plan));
+    } else {
+      plan.ops.push_back(&op);
+    }
   }
   return absl::OkStatus();
 }
-
-// Reads the branches of a Path in order, during a later pass over the same transaction.
-using PathReader = Path::const_iterator;
 
 // Fails if the revision is in the future or compacted. A negative revision means "the newest", but
 // as in etcd, it is still compared with the compacted revision and may fail that check.
@@ -225,54 +234,39 @@ PutView ViewOf(const etcdserverpb::PutRequest& put) {
           .ignore_lease = put.ignore_lease()};
 }
 
-// Validates the operations in the branches on `path`, in order, and returns the first error.
-absl::Status Check(const ReadSource& source, const AppliedState& state, const TxnRequest& request,
-                   PathReader& path, CommandWork& work) {
-  const bool succeeded = *path++;
-  for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
-    switch (op.request_case()) {
-      case RequestOp::kRequestRange:
-        RETURN_IF_ERROR(CheckRead(op.request_range(), state));
-        break;
-      case RequestOp::kRequestPut:
-        RETURN_IF_ERROR(CheckPut(source, ViewOf(op.request_put()), work));
-        break;
-      case RequestOp::kRequestDeleteRange:
-        RETURN_IF_ERROR(CheckDeletion(source, op.request_delete_range(), work));
-        break;
-      case RequestOp::kRequestTxn:
-        RETURN_IF_ERROR(Check(source, state, op.request_txn(), path, work));
-        break;
-      case RequestOp::REQUEST_NOT_SET:
-        return ToStatus(api::Error::kKeyNotFound);
+// Validates the planned operations in order, and returns the first error.
+absl::Status Check(const ReadSource& source, const AppliedState& state, const TxnPlan& plan,
+                   CommandWork& work) {
+  for (const RequestOp* op : plan.ops) {
+    if (op->has_request_range()) {
+      RETURN_IF_ERROR(CheckRead(op->request_range(), state));
+    } else if (op->has_request_put()) {
+      RETURN_IF_ERROR(CheckPut(source, ViewOf(op->request_put()), work));
+    } else if (op->has_request_delete_range()) {
+      RETURN_IF_ERROR(CheckDeletion(source, op->request_delete_range(), work));
+    } else {
+      return ToStatus(api::Error::kKeyNotFound);
     }
   }
   return absl::OkStatus();
 }
 
-// Adds the writes of the branches on `path`, or of all branches if `path` is null.
-void AddWrites(const TxnRequest& request, PathReader* path, Writes& writes) {
-  bool succeeded = false;
-  if (path != nullptr) {
-    succeeded = **path;
-    ++*path;
-  }
-  for (const bool branch : {true, false}) {
-    if (path != nullptr && branch != succeeded) continue;
-    for (const RequestOp& op : branch ? request.success() : request.failure()) {
-      if (op.has_request_put()) writes.puts.push_back(ViewOf(op.request_put()));
-      if (op.has_request_txn()) AddWrites(op.request_txn(), path, writes);
-      if (!op.has_request_delete_range()) continue;
-      const DeleteRangeRequest& range = op.request_delete_range();
-      writes.deletions.push_back(KeyRange::FromRequest(range.key(), range.range_end()));
-    }
+// Adds the operation's write, or for a nested transaction, the writes of both branches.
+void AddWrites(const RequestOp& op, Writes& writes) {
+  if (op.has_request_put()) {
+    writes.puts.push_back(ViewOf(op.request_put()));
+  } else if (op.has_request_delete_range()) {
+    const DeleteRangeRequest& range = op.request_delete_range();
+    writes.deletions.push_back(KeyRange::FromRequest(range.key(), range.range_end()));
+  } else if (op.has_request_txn()) {
+    for (const RequestOp& each : op.request_txn().success()) AddWrites(each, writes);
+    for (const RequestOp& each : op.request_txn().failure()) AddWrites(each, writes);
   }
 }
 
-Writes WritesOnPath(const TxnRequest& request, const Path& path) {
+Writes PlannedWrites(const TxnPlan& plan) {
   Writes writes;
-  PathReader taken = path.begin();
-  AddWrites(request, &taken, writes);
+  for (const RequestOp* op : plan.ops) AddWrites(*op, writes);
   return writes;
 }
 
@@ -437,13 +431,11 @@ class ReplyEstimate {
   ReplyEstimate(const View& view, uint64_t bytes_max)
       : view_(view), bytes_max_(bytes_max), left_{.bytes = bytes_max, .keys = kReadRowsMax} {}
 
-  absl::Status Add(const TxnRequest& request, PathReader& path) {
-    const bool succeeded = *path++;
-    for (const RequestOp& op : succeeded ? request.success() : request.failure()) {
-      if (op.has_request_range()) RETURN_IF_ERROR(Add(op.request_range()));
-      if (op.has_request_delete_range()) RETURN_IF_ERROR(Add(op.request_delete_range()));
-      if (op.has_request_txn()) RETURN_IF_ERROR(Add(op.request_txn(), path));
-      if (op.request_put().prev_kv()) RETURN_IF_ERROR(AddPrevious(op.request_put().key(), {}));
+  absl::Status Add(const TxnPlan& plan) {
+    for (const RequestOp* op : plan.ops) {
+      if (op->has_request_range()) RETURN_IF_ERROR(Add(op->request_range()));
+      if (op->has_request_delete_range()) RETURN_IF_ERROR(Add(op->request_delete_range()));
+      if (op->request_put().prev_kv()) RETURN_IF_ERROR(AddPrevious(op->request_put().key(), {}));
     }
     return absl::OkStatus();
   }
@@ -527,7 +519,8 @@ Writes WritesOf(const DeleteRangeRequest& request) {
 
 Writes WritesOf(const TxnRequest& request) {
   Writes writes;
-  AddWrites(request, nullptr, writes);
+  for (const RequestOp& op : request.success()) AddWrites(op, writes);
+  for (const RequestOp& op : request.failure()) AddWrites(op, writes);
   return writes;
 }
 
@@ -540,18 +533,16 @@ absl::StatusOr<WritePrecheck> PrecheckWrite(const View& view, const Request& req
   CommandWork work(limits);
   WritePrecheck precheck;
   if constexpr (std::is_same_v<Request, TxnRequest>) {
-    Path path;
-    RETURN_IF_ERROR(EvaluateCompares(source, request, work, path));
-    PathReader estimated = path.begin();
-    if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(request, estimated));
-    PathReader checked = path.begin();
-    precheck.refusal = Check(source, view.applied_state(), request, checked, work);
+    TxnPlan plan;
+    RETURN_IF_ERROR(EvaluateCompares(source, request, work, plan));
+    if (reply_bytes_max) RETURN_IF_ERROR(reply.Add(plan));
+    precheck.refusal = Check(source, view.applied_state(), plan, work);
     // An error in the command itself is returned in `refusal`. Any other error, such as an exceeded
     // limit, fails the precheck.
     const bool is_command_error =
         absl::IsInvalidArgument(precheck.refusal) || absl::IsOutOfRange(precheck.refusal);
     if (!is_command_error) RETURN_IF_ERROR(precheck.refusal);
-    precheck.writes = WritesOnPath(request, path);
+    precheck.writes = PlannedWrites(plan);
   } else {
     precheck.writes = WritesOf(request);
   }
@@ -606,14 +597,11 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
             bool wants_reply) {
   const ReadSource source(batch, 0);
   CommandWork work(limits);
-  Path path;
-  absl::Status status = EvaluateCompares(source, request, work, path);
-  if (status.ok()) {
-    PathReader checked = path.begin();
-    status = Check(source, batch.applied_state(), request, checked, work);
-  }
+  TxnPlan plan;
+  absl::Status status = EvaluateCompares(source, request, work, plan);
+  if (status.ok()) status = Check(source, batch.applied_state(), plan, work);
   if (status.ok() && batch.quotas() != nullptr) {
-    const Writes writes = WritesOnPath(request, path);
+    const Writes writes = PlannedWrites(plan);
     status = CheckQuotas(*batch.quotas(), source, writes);
     if (over_rate) status.Update(CheckNoRateApplies(*batch.quotas(), writes));
   }
@@ -625,7 +613,7 @@ Reply DoTxn(Batch& batch, const TxnRequest& request, const WorkLimits& limits, b
 
   ReplyBudget budget(wants_reply);
   TxnResponse response;
-  PathReader taken = path.begin();
+  PathReader taken = plan.path.begin();
   Execute(batch, request, taken, budget, response);
   batch.AddCost((kReadRowsMax - budget.rows) * Batch::kRowCost);
   response.mutable_header()->set_revision(batch.read_revision());
@@ -640,12 +628,11 @@ absl::Status AnswerTxn(const View& view, const TxnRequest& request, uint64_t byt
   const bool nested = std::ranges::any_of(request.success(), &RequestOp::has_request_txn) ||
                       std::ranges::any_of(request.failure(), &RequestOp::has_request_txn);
   CommandWork work(nested ? std::optional(WorkLimits()) : std::nullopt);
-  Path path;
-  RETURN_IF_ERROR(EvaluateCompares(source, request, work, path));
-  PathReader checked = path.begin();
-  RETURN_IF_ERROR(Check(source, view.applied_state(), request, checked, work));
+  TxnPlan plan;
+  RETURN_IF_ERROR(EvaluateCompares(source, request, work, plan));
+  RETURN_IF_ERROR(Check(source, view.applied_state(), plan, work));
   response.mutable_header()->set_revision(view.revision());
-  PathReader taken = path.begin();
+  PathReader taken = plan.path.begin();
   return AnswerBranch(view, request, taken, bytes_max, response);
 }
 

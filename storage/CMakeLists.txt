@@ -8,7 +8,7 @@ kv_module(storage
 # The versioned map over a Database.
 kv_module(mvcc
   SRCS mvcc/batch.cc mvcc/compactor.cc mvcc/counts.cc mvcc/key_iterator.cc mvcc/key_record.cc
-       mvcc/key_search.cc mvcc/keys.cc mvcc/lineage.cc mvcc/live_bytes.cc mvcc/mvcc.cc mvcc/new_cluster.cc
+       mvcc/key_search.cc mvcc/keys.cc mvcc/lineage.cc mvcc/mvcc.cc
        mvcc/history_reader.cc mvcc/quotas.cc mvcc/read_ahead.cc mvcc/reclaim.cc mvcc/record_cache.cc
        mvcc/restore_record.cc mvcc/users.cc mvcc/values.cc mvcc/view.cc
   DEPS kv_keyed_hash kv_storage absl::status absl::statusor fmt::fmt)

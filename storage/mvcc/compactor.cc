@@ -70,9 +70,7 @@ absl::StatusOr<bool> Mvcc::CompactStep(size_t rows_max) {
     bytes += history->value().size();
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
-    if (!at || !row) {
-      return CorruptStateError("has a malformed row in the history table");
-    }
+    if (!at || !row) return MalformedRowError("history");
     if (at->revision < compaction.target) {
       if (row->milestone) {
         step.Delete(MilestoneKey(row->key, at->revision), EncodeMilestone(at->sub).size());

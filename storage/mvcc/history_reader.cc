@@ -97,7 +97,7 @@ absl::Status VisitHistory(const DatabaseView& data, Revision first, Revision las
   for (; history->Valid(); history->Next()) {
     const std::optional<ChangeId> at = ParseHistoryKey(history->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(history->value());
-    if (!at || !row) return CorruptStateError("has a malformed row in the history table");
+    if (!at || !row) return MalformedRowError("history");
     visit(*at, *row);
   }
   return history->status();

@@ -53,11 +53,6 @@ bool KeyIterator::Precedes(std::string_view a, std::string_view b) const {
   return direction_ == Direction::kAscending ? a < b : a > b;
 }
 
-void KeyIterator::Start() {
-  CheckError(*current_);
-  ReadMilestone();
-}
-
 // Copies a cursor's error to status_. A failed cursor looks exhausted, so the iterator would
 // otherwise silently continue with the other cursor only.
 void KeyIterator::CheckError(const Cursor& cursor) {
@@ -103,7 +98,8 @@ bool KeyIterator::Next() {
     SkipKey();
   } else {
     started_ = true;
-    Start();
+    CheckError(*current_);
+    ReadMilestone();
   }
   while (status_.ok() && FindKey() && ChargeRows(RowMeter::RowsOf(key_))) {
     if (Resolve()) return true;
@@ -195,7 +191,7 @@ bool KeyIterator::Resolve() {
   }
   if (in_current_) {
     if (!DecodeKeyRecord(current_->value(), record_)) {
-      status_ = CorruptStateError("has a malformed row in the key table");
+      status_ = MalformedRowError("key");
       return false;
     }
     if (record_.mod <= at_) return true;
@@ -211,7 +207,7 @@ bool KeyIterator::Resolve() {
   }
   const std::optional<uint32_t> sub = DecodeMilestone(milestones_->value());
   if (!sub) {
-    status_ = CorruptStateError("has a malformed row in the milestone table");
+    status_ = MalformedRowError("milestone");
     return false;
   }
   return ResolvePast({{.revision = milestone_.revision, .sub = *sub}});

@@ -73,6 +73,8 @@ std::optional<uint32_t> DecodeMilestone(std::string_view bytes);
 inline constexpr int64_t kLeaseTtlMax = 9'000'000'000;  // The limit in seconds, as in etcd.
 // All leases are kept in memory, so their number is limited.
 inline constexpr size_t kLeasesMax = size_t{1} << 20;
+// The size charged for a lease: its row in the database, plus a little for its memory.
+inline constexpr uint64_t kLeaseBytes = 32;
 
 // A lease. When it expires or is revoked, the keys that are attached to it are deleted.
 struct Lease {

@@ -9,33 +9,18 @@
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/mvcc/history_reader.h"
-#include "storage/mvcc/live_bytes.h"
 
 namespace kv {
 namespace {
 
 constexpr char kStateKind[] = "kvd state";
 constexpr std::string_view kFormatRow = "format";
+constexpr std::string_view kAppliedStateRow = "head";
+constexpr std::string_view kCountsRow = "counts";  // The revision of the stored KeyCounts.
 
 // Commit persists the key counts after this many key changes, provided that there were also at
 // least 8 changes per dirty bucket. This bounds the history that LoadCounts replays after a crash.
 constexpr size_t kChangesUnpersistedMin = 16384;
-
-bool IsLive(const KeyRecordPtr& record) { return record != nullptr && !record->tombstone; }
-
-}  // namespace
-
-absl::Status CorruptStateError(std::string_view what) {
-  return DiskError(DataLoss(
-      "the state database (member/state-* in the data directory) is corrupt: it {}", what));
-}
-
-absl::Status CompactedError() {
-  return OutOfRange("etcdserver: mvcc: required revision has been compacted");
-}
-absl::Status FutureRevisionError() {
-  return OutOfRange("etcdserver: mvcc: required revision is a future revision");
-}
 
 std::string EncodeAppliedState(const AppliedState& state) {
   std::string out;
@@ -64,6 +49,24 @@ absl::StatusOr<AppliedState> DecodeAppliedState(std::string_view bytes) {
     return CorruptStateError("has a malformed applied position");
   }
   return state;
+}
+
+}  // namespace
+
+absl::Status CorruptStateError(std::string_view what) {
+  return DiskError(DataLoss(
+      "the state database (member/state-* in the data directory) is corrupt: it {}", what));
+}
+
+absl::Status MalformedRowError(std::string_view table) {
+  return CorruptStateError(fmt::format("has a malformed row in the {} table", table));
+}
+
+absl::Status CompactedError() {
+  return OutOfRange("etcdserver: mvcc: required revision has been compacted");
+}
+absl::Status FutureRevisionError() {
+  return OutOfRange("etcdserver: mvcc: required revision is a future revision");
 }
 
 absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data) {
@@ -106,94 +109,122 @@ absl::Status Mvcc::Create(Database& database, Position applied,
   return database.Flush();
 }
 
+absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cluster) {
+  const std::shared_ptr<const DatabaseView> data = database.View();
+  ASSIGN_OR_RETURN(AppliedState state, ReadAppliedState(*data));
+  const Revision before = state.revision;
+  state.applied = cluster.applied;
+  state.digest = 0;
+  // Forget the time of the old cluster's last command. Otherwise, backups of the new cluster would
+  // claim to cover a time before it existed.
+  state.time_ms = 0;
+  state.revision += static_cast<Revision>(cluster.bump);
+  if (cluster.mark_compacted) state.compacted = state.revision;
+
+  constexpr size_t kWriteBytes = size_t{1} << 20;
+  WriteSet writes;
+  writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(state));
+  for (const auto& [name, value] : cluster.metadata) writes.Put(MetadataKey(name), value);
+  // kCountsRow holds the revision at which the key counts were saved. If they are up to date, mark
+  // them as valid for the new revision too. Otherwise, Open will update them.
+  ASSIGN_OR_RETURN(const std::optional<std::string> counts, data->Get(MetadataKey(kCountsRow)));
+  if (counts == EncodeU64(static_cast<uint64_t>(before))) {
+    writes.Put(MetadataKey(kCountsRow), EncodeU64(static_cast<uint64_t>(state.revision)));
+  }
+  // Lease::granted tells apart leases that reuse an ID. It is an index in the old log, so replace
+  // it with the index at which the new log begins, where no later lease can be granted.
+  ASSIGN_OR_RETURN(auto leases, ReadLeases(*data));
+  for (auto& [id, lease] : leases) {
+    lease.granted = cluster.applied.index;
+    writes.Put(LeaseKey(id), EncodeLease(lease));
+    if (writes.bytes() < kWriteBytes) continue;
+    RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
+    writes.Clear();
+  }
+  if (!writes.empty()) RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
+  return database.Flush();
+}
+
 absl::StatusOr<std::shared_ptr<Mvcc>> Mvcc::Open(std::shared_ptr<Database> database,
                                                  const MvccOptions& options) {
-  LoadedState loaded;
-  loaded.data = database->View();
-  ASSIGN_OR_RETURN(const std::optional<std::string> format,
-                   loaded.data->Get(MetadataKey(kFormatRow)));
-  if (!format) return CorruptStateError("is empty or was not created by kvd");
-  RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
-  ASSIGN_OR_RETURN(loaded.state, ReadAppliedState(*loaded.data));
-  ASSIGN_OR_RETURN(const std::optional<std::string> compaction,
-                   loaded.data->Get(MetadataKey(kCompactionRow)));
-  if (!compaction) return CorruptStateError("is missing the compaction state");
-  ASSIGN_OR_RETURN(loaded.compaction, DecodeCompaction(*compaction));
-  ASSIGN_OR_RETURN(const bool has_counts, LoadCounts(loaded));
-  if (!has_counts) RETURN_IF_ERROR(RebuildCounts(loaded));
-  ASSIGN_OR_RETURN(const auto long_keys, loaded.data->Get(MetadataKey(kLongKeysRow)));
-  if (long_keys) loaded.counts.NoteLongKey();
-  ASSIGN_OR_RETURN(loaded.quotas, ReadQuotas(*loaded.data, loaded.state.revision));
-  ASSIGN_OR_RETURN(loaded.leases, ReadLeases(*loaded.data));
-  ASSIGN_OR_RETURN(const std::optional<std::string> size, loaded.data->Get(MetadataKey(kSizeRow)));
-  if (!size) return CorruptStateError("is missing the data size");
-  loaded.row_bytes = ByteReader(*size).U64();
-
   // make_shared cannot call the private constructor.
-  std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options, std::move(loaded)));
+  std::shared_ptr<Mvcc> store(new Mvcc(std::move(database), options));
+  RETURN_IF_ERROR(store->Load());
   const MutexLock lock(store->write_mutex_);
   RETURN_IF_ERROR(store->SplitOversized());
   RETURN_IF_ERROR(store->PersistCounts());
   return store;
 }
 
-Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, LoadedState loaded)
+Mvcc::Mvcc(std::shared_ptr<Database> database, const MvccOptions& options)
     : database_(std::move(database)),
       read_ahead_(options.read_ahead),
       cache_bytes_(options.cache_bytes),
       cache_(options.cache_bytes, options.cache_hash),
-      data_(std::move(loaded.data)),
-      state_(loaded.state),
-      counts_(std::move(loaded.counts)),
-      quotas_(std::move(loaded.quotas)),
-      leases_(std::move(loaded.leases)),
-      compaction_(loaded.compaction),
-      revision_(loaded.state.revision),
-      row_bytes_(loaded.row_bytes),
-      lease_bytes_(kLeaseBytes * leases_.size()) {
+      data_(database_->View()) {}
+
+absl::Status Mvcc::Load() {
+  const MutexLock lock(state_mutex_);
+  ASSIGN_OR_RETURN(const auto format, data_->Get(MetadataKey(kFormatRow)));
+  if (!format) return CorruptStateError("is empty or was not created by kvd");
+  RETURN_IF_ERROR(DecodeRecord(*format, kStateKind, "the state database").status());
+  ASSIGN_OR_RETURN(state_, ReadAppliedState(*data_));
+  revision_ = state_.revision;
+  ASSIGN_OR_RETURN(const auto compaction, data_->Get(MetadataKey(kCompactionRow)));
+  if (!compaction) return CorruptStateError("is missing the compaction state");
+  ASSIGN_OR_RETURN(compaction_, DecodeCompaction(*compaction));
+  ASSIGN_OR_RETURN(const bool has_counts, LoadCounts());
+  if (!has_counts) RETURN_IF_ERROR(RebuildCounts());
+  ASSIGN_OR_RETURN(const auto long_keys, data_->Get(MetadataKey(kLongKeysRow)));
+  if (long_keys) counts_.NoteLongKey();
+  ASSIGN_OR_RETURN(quotas_, ReadQuotas(*data_, state_.revision));
+  ASSIGN_OR_RETURN(leases_, ReadLeases(*data_));
   for (const auto& [id, lease] : leases_) ++lease_owners_[lease.owner];
+  lease_bytes_ = kLeaseBytes * leases_.size();
+  ASSIGN_OR_RETURN(const auto size, data_->Get(MetadataKey(kSizeRow)));
+  if (!size) return CorruptStateError("is missing the data size");
+  row_bytes_ = ByteReader(*size).U64();
+  return absl::OkStatus();
 }
 
 // Loads the persisted key counts, and replays the later history, because a crash may have left them
 // behind the applied state. Returns false if the counts must be rebuilt.
-absl::StatusOr<bool> Mvcc::LoadCounts(LoadedState& loaded) {
-  ASSIGN_OR_RETURN(const std::optional<std::string> row, loaded.data->Get(MetadataKey(kCountsRow)));
+absl::StatusOr<bool> Mvcc::LoadCounts() {
+  ASSIGN_OR_RETURN(const std::optional<std::string> row, data_->Get(MetadataKey(kCountsRow)));
   if (!row) return false;
   ByteReader reader(*row);
   const auto revision = static_cast<Revision>(reader.U64());
-  if (!reader.AtEnd() || revision > loaded.state.revision || revision < loaded.state.compacted) {
+  if (!reader.AtEnd() || revision > state_.revision || revision < state_.compacted) {
     return false;
   }
-  const auto rows = loaded.data->Scan(BucketLower(), BucketUpper());
+  const auto rows = data_->Scan(BucketLower(), BucketUpper());
   for (; rows->Valid(); rows->Next()) {
-    if (!loaded.counts.Load(rows->key(), rows->value())) return false;
+    if (!counts_.Load(rows->key(), rows->value())) return false;
   }
   RETURN_IF_ERROR(rows->status());
   bool consistent = true;
-  const auto replay = [&](ChangeId, const HistoryRow& change) {
+  const auto replay = [&](ChangeId,
+                          const HistoryRow& change) ABSL_EXCLUSIVE_LOCKS_REQUIRED(state_mutex_) {
     const int64_t delta = (change.is_live ? 1 : 0) - (change.was_live ? 1 : 0);
-    if (consistent && delta != 0) consistent = loaded.counts.Add(change.key, delta);
+    if (consistent && delta != 0) consistent = counts_.Add(change.key, delta);
   };
-  RETURN_IF_ERROR(VisitHistory(*loaded.data, revision + 1, loaded.state.revision, replay));
-  return consistent && loaded.counts.keys() == loaded.state.keys;
+  RETURN_IF_ERROR(VisitHistory(*data_, revision + 1, state_.revision, replay));
+  return consistent && counts_.keys() == state_.keys;
 }
 
-absl::Status Mvcc::RebuildCounts(LoadedState& loaded) {
-  KeyCounts counts;
-  const auto rows = loaded.data->Scan(BucketLower(), BucketUpper());
-  for (; rows->Valid(); rows->Next()) counts.Forget(rows->key());
+absl::Status Mvcc::RebuildCounts() {
+  counts_ = KeyCounts();
+  const auto rows = data_->Scan(BucketLower(), BucketUpper());
+  for (; rows->Valid(); rows->Next()) counts_.Forget(rows->key());
   RETURN_IF_ERROR(rows->status());
   const KeyRange all = KeyRange::Everything();
-  const auto keys = loaded.data->Scan(CurrentLower(all), CurrentUpper(all));
-  for (; keys->Valid(); keys->Next()) {
-    counts.Append(KeyOfCurrent(keys->key()));
-  }
+  const auto keys = data_->Scan(CurrentLower(all), CurrentUpper(all));
+  for (; keys->Valid(); keys->Next()) counts_.Append(KeyOfCurrent(keys->key()));
   RETURN_IF_ERROR(keys->status());
-  if (counts.keys() != loaded.state.keys) {
+  if (counts_.keys() != state_.keys) {
     return CorruptStateError(
-        fmt::format("has {} keys, but its metadata records {}", counts.keys(), loaded.state.keys));
+        fmt::format("has {} keys, but its metadata records {}", counts_.keys(), state_.keys));
   }
-  loaded.counts = std::move(counts);
   return absl::OkStatus();
 }
 
@@ -410,7 +441,7 @@ void Mvcc::Publish(const Batch& batch) {
   for (const auto& [key, pending] : batch.pending_) {
     if (pending.versions.empty()) continue;
     const int64_t delta =
-        (IsLive(pending.versions.back()) ? 1 : 0) - (pending.base != nullptr ? 1 : 0);
+        (pending.versions.back()->tombstone ? 0 : 1) - (pending.base != nullptr ? 1 : 0);
     if (delta != 0) KV_CHECK(counts_.Add(key, delta), "a bucket has a negative number of keys");
   }
   KV_CHECK(counts_.keys() == state_.keys, "the key counts do not match the applied state");

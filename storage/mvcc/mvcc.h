@@ -43,6 +43,7 @@ absl::Status FutureRevisionError();
 
 // Returns the error for a corrupt state database. `what` is a phrase like "has a malformed lease".
 absl::Status CorruptStateError(std::string_view what);
+absl::Status MalformedRowError(std::string_view table);
 
 // A summary of the store after the last applied entry, written atomically with that entry.
 struct AppliedState {
@@ -55,13 +56,9 @@ struct AppliedState {
 
   friend bool operator==(const AppliedState&, const AppliedState&) = default;
 };
-// Names of the metadata rows (keys.h) that Mvcc maintains.
-inline constexpr std::string_view kAppliedStateRow = "head";
-inline constexpr std::string_view kCountsRow = "counts";  // The revision of the stored KeyCounts.
+// Names of the metadata rows (keys.h) that CompactStep updates.
 inline constexpr std::string_view kCompactionRow = "compaction";
 inline constexpr std::string_view kSizeRow = "size";
-std::string EncodeAppliedState(const AppliedState& state);
-absl::StatusOr<AppliedState> DecodeAppliedState(std::string_view bytes);
 absl::StatusOr<AppliedState> ReadAppliedState(const DatabaseView& data);
 
 enum class Direction { kAscending, kDescending };
@@ -108,7 +105,6 @@ class KeyIterator {
   void AdvancePending();
   bool FindKey();
   void SkipKey();
-  void Start();
   const PendingKeys::value_type* NextPendingKey() const;
   void ReadMilestone();
   bool ChargeRows(uint64_t rows);
@@ -209,6 +205,10 @@ class View {
   // Returns a copy of quotas() with freshly measured usage. quotas() must not be null. Scans the
   // whole history, and also the keys of any quota that has never been measured.
   absl::StatusOr<Quotas> MeasureQuotas() const;
+
+  // Returns the part of Mvcc::data_bytes that no compaction frees: the live keys and their values,
+  // plus kLeaseBytes for each of the `leases`. Scans every key, but loads no out-of-line values.
+  absl::StatusOr<uint64_t> LiveBytes(size_t leases) const;
 
   // Returns all leases in the snapshot.
   absl::StatusOr<std::map<int64_t, Lease>> Leases() const;
@@ -523,19 +523,10 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static std::string EncodeCompaction(const Compaction& compaction);
   static absl::StatusOr<Compaction> DecodeCompaction(std::string_view bytes);
 
-  // What Open loads from the database.
-  struct LoadedState {
-    std::shared_ptr<const DatabaseView> data;
-    AppliedState state;
-    Compaction compaction;
-    KeyCounts counts;
-    std::shared_ptr<const Quotas> quotas;
-    std::map<int64_t, Lease> leases;
-    uint64_t row_bytes = 0;
-  };
-  Mvcc(std::shared_ptr<Database> database, const MvccOptions& options, LoadedState loaded);
-  static absl::StatusOr<bool> LoadCounts(LoadedState& loaded);
-  static absl::Status RebuildCounts(LoadedState& loaded);
+  Mvcc(std::shared_ptr<Database> database, const MvccOptions& options);
+  absl::Status Load();
+  absl::StatusOr<bool> LoadCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(state_mutex_);
+  absl::Status RebuildCounts() ABSL_EXCLUSIVE_LOCKS_REQUIRED(state_mutex_);
   static absl::StatusOr<std::map<int64_t, Lease>> ReadLeases(const DatabaseView& data);
   // Rewrites the next batch of out-of-line values, so that their old blob files can be deleted.
   // Returns the bytes written, or 0 if no values were left.

@@ -74,9 +74,6 @@ RecordCache::~RecordCache() = default;
 
 // Picks the shard by the high bits of the hash, because the low bits pick the slot.
 RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) { return shards_[(hash >> 48) % kShards]; }
-const RecordCache::Shard& RecordCache::ShardOf(uint64_t hash) const {
-  return shards_[(hash >> 48) % kShards];
-}
 
 size_t RecordCache::FindSlot(const Shard& shard, uint64_t hash, std::string_view key) {
   const size_t mask = shard.slots.size() - 1;
@@ -111,7 +108,7 @@ std::optional<RecordCache::Hit> RecordCache::Find(std::string_view key, Origin b
 }
 
 // Prefetches the slots of all keys, then their entries, so that the memory accesses overlap.
-void RecordCache::Prefetch(std::span<const std::string_view> keys) const {
+void RecordCache::Prefetch(std::span<const std::string_view> keys) {
   constexpr size_t kLine = 64;
   // Guess the size of an entry, because reading its real size would itself be a cache miss.
   constexpr size_t kEntryBytes = 6 * kLine;

@@ -44,7 +44,7 @@ class RecordCache {
 
   std::optional<Hit> Find(std::string_view key, Origin by = Origin::kReader);
   // Loads the entries for these keys into the CPU cache. Does not change the record cache.
-  void Prefetch(std::span<const std::string_view> keys) const;
+  void Prefetch(std::span<const std::string_view> keys);
 
   // Stores the record that a command wrote at revision `since`. Must be called from one thread, in
   // revision order. If the record is too big to cache, the key's old entry is just removed. A
@@ -85,7 +85,6 @@ class RecordCache {
       ABSL_SHARED_LOCKS_REQUIRED(shard.mutex);
   static void Resize(Shard& shard, size_t slots) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);
   Shard& ShardOf(uint64_t hash);
-  const Shard& ShardOf(uint64_t hash) const;
   // Inserts or replaces `entry`, evicting others as needed. `place` is the result of FindSlot.
   static void Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
                     Origin origin) ABSL_EXCLUSIVE_LOCKS_REQUIRED(shard.mutex);

@@ -1,7 +1,7 @@
 #include "storage/mvcc/restore_record.h"
 
+#include "base/timeline_id.h"
 #include "storage/disk/files.h"
-#include "storage/mvcc/lineage.h"
 #include "storage/mvcc/mvcc.h"
 
 namespace kv {

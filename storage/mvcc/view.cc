@@ -19,10 +19,6 @@ namespace {
 constexpr size_t kMovesBetweenChecks = 4096;
 constexpr size_t kBytesPerMove = 1024;  // Reading this many bytes takes as long as one cursor move.
 
-absl::Status MalformedRow(std::string_view table) {
-  return CorruptStateError(fmt::format("has a malformed row in the {} table", table));
-}
-
 // Detects the cancellation of a long read: polls `wanted` every kMovesBetweenChecks cursor moves.
 class CancelCheck {
  public:
@@ -146,7 +142,7 @@ absl::StatusOr<KeyRecordPtr> ReadRecord(const DatabaseView& data, const std::str
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, data.Get(row));
   if (!bytes) return nullptr;
   RecordView record;
-  if (!DecodeKeyRecord(*bytes, record)) return MalformedRow("key");
+  if (!DecodeKeyRecord(*bytes, record)) return MalformedRowError("key");
   return CopyKeyRecord(record);
 }
 
@@ -273,6 +269,20 @@ absl::StatusOr<int64_t> View::CountUncached(const KeyRange& range) const {
   return count;
 }
 
+absl::StatusOr<uint64_t> View::LiveBytes(size_t leases) const {
+  uint64_t bytes = kLeaseBytes * leases;
+  KeyIterator iterator = NewIterator(KeyRange::Everything(), Direction::kAscending);
+  while (iterator.Next()) {
+    const RecordView& record = iterator.record();
+    bytes += CurrentKey(iterator.key()).size() + EncodedBytes(record);
+    if (record.out_of_line)
+      bytes += ValueKey(record.mod, record.sub).size() + record.out_of_line.bytes;
+    if (record.lease != 0) bytes += AttachedKey(record.lease, iterator.key()).size();
+  }
+  RETURN_IF_ERROR(iterator.status());
+  return bytes;
+}
+
 absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   KeySearch search{.range = range};
   if (range.empty()) return search;
@@ -299,7 +309,7 @@ absl::Status View::VisitMilestones(
   const auto rows = data_->Scan(MilestoneLower(range), MilestoneUpper(range));
   while (rows->Valid()) {
     const std::optional<MilestoneId> milestone = ParseMilestoneKey(rows->key());
-    if (!milestone) return MalformedRow("milestone");
+    if (!milestone) return MalformedRowError("milestone");
     if (milestone->revision > revision_) {
       rows->Seek(MilestoneKey(milestone->key, revision_));
       continue;
@@ -350,7 +360,7 @@ absl::StatusOr<std::vector<RevisionEvents>> View::History(
   for (; cursor->Valid(); cursor->Next()) {
     const std::optional<ChangeId> at = ParseHistoryKey(cursor->key());
     const std::optional<HistoryRow> row = DecodeHistoryRow(cursor->value());
-    if (!at || !row) return MalformedRow("history");
+    if (!at || !row) return MalformedRowError("history");
     if (revisions.empty() || revisions.back().revision != at->revision) {
       if ((events >= events_max || bytes >= bytes_max) && !revisions.empty()) break;
       revisions.push_back({.revision = at->revision, .events = {}});
@@ -439,7 +449,7 @@ absl::Status View::FillNewRecords(std::vector<RevisionEvents>& revisions) const 
           ASSIGN_OR_RETURN(event->record, WithValue(*data_, later.replaced));
         }
         if (event->record == nullptr || event->record->mod != revision->revision) {
-          return MalformedRow("history");
+          return MalformedRowError("history");
         }
       }
       later.replaced = event->previous;

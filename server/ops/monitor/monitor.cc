@@ -15,7 +15,6 @@
 #include "server/replica/forward.h"
 #include "server/replica/leader_policy.h"
 #include "server/replica/serve_on_loop.h"
-#include "storage/mvcc/live_bytes.h"
 
 namespace kv::api {
 namespace {
@@ -223,7 +222,7 @@ void Monitor::MeasureHistoryShare(std::function<void()> then) {
   reader_->Post([this, view, measured]() mutable {
     // With() returns false once Stop has closed the handle, which cancels the scan.
     const auto running = [this] { return handle_->With([](Loop&) {}); };
-    measured(LiveBytes(view.WithCancel(running), parts_.store->mvcc()->lease_count()));
+    measured(view.WithCancel(running).LiveBytes(parts_.store->mvcc()->lease_count()));
   });
 }
 

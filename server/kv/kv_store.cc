@@ -62,11 +62,6 @@ absl::StatusOr<std::unique_ptr<RangePages>> KvStore::OpenRange(etcdserverpb::Ran
       std::move(request), page_bytes, sort_bytes_max);
 }
 
-std::shared_ptr<const Mvcc> KvStore::mvcc() const {
-  const MutexLock lock(mutex_);
-  return mvcc_;
-}
-
 std::shared_ptr<const Users> KvStore::users() const {
   const MutexLock lock(mutex_);
   return metadata_.users;

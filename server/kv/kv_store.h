@@ -19,11 +19,11 @@
 #include <span>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "absl/base/thread_annotations.h"
 #include "absl/status/statusor.h"
 #include "base/mutex.h"
-#include "server/kv/apply_listener.h"
 #include "server/kv/permissions.h"
 #include "server/kv/range.h"
 #include "server/kv/state_corruption.h"
@@ -40,6 +40,29 @@ struct AppliedEntry {
   Revision revision = 0;
   uint64_t digest = 0;
   int64_t time_ms = 0;
+};
+
+// The revisions in (before, after], which have just become readable.
+struct AppliedRevisions {
+  Revision before = 0;
+  Revision after = 0;
+  // True if `events` has every change of these revisions. Otherwise the listener must read the
+  // changes from the history, for example after WantsEvents() was false or a snapshot was
+  // installed.
+  bool complete = false;
+  std::vector<RevisionEvents> events;
+};
+
+// The interface through which the state machine tells the watch hub about applied revisions.
+class ApplyListener {
+ public:
+  virtual ~ApplyListener() = default;
+  // Whether the state machine should collect events and call OnApplied. The state machine asks
+  // again after writing each batch, so a listener that starts returning true is notified of every
+  // revision that becomes readable from then on.
+  virtual bool WantsEvents() const = 0;
+  // Called on the apply loop, in revision order.
+  virtual void OnApplied(AppliedRevisions applied) = 0;
 };
 
 class KvStore {
@@ -67,7 +90,7 @@ class KvStore {
   View Latest() const { return mvcc()->Latest(); }
   // Returns the underlying MVCC store, which also has the leases, past revisions and size
   // estimates. Don't keep the pointer, because installing a snapshot replaces that store.
-  std::shared_ptr<const Mvcc> mvcc() const;
+  std::shared_ptr<const Mvcc> mvcc() const { return mutable_mvcc(); }
 
   // Authentication and quotas.
 

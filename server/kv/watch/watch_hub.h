@@ -30,7 +30,6 @@
 #include "absl/time/time.h"
 #include "base/runtime/loop_handle.h"
 #include "base/runtime/runtime.h"
-#include "server/kv/apply_listener.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/watch/shared_event.h"
 #include "server/kv/watch/watched_keys.h"

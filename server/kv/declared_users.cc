@@ -84,8 +84,9 @@ UserDeclaration ChangesFor(const Users& state, const UserDeclaration& wanted) {
   for (const UserDeclaration::User& user : wanted.users()) {
     const std::string role = OwnRole(user.name());
     wanted_roles.insert(role);
-    if (!MatchesDeclaration(state, user) || misassigned_roles.contains(role))
+    if (!MatchesDeclaration(state, user) || misassigned_roles.contains(role)) {
       *changes.add_users() = user;
+    }
   }
   for (const auto& [name, role] : state.roles) {
     if (name.starts_with(kDeclaredRolePrefix) && !wanted_roles.contains(name)) {

@@ -91,8 +91,9 @@ void AppendEvent(std::string& response, std::string_view key, const KeyRecord& r
   AppendMessage(response, etcdserverpb::WatchResponse::kEventsFieldNumber, [&](auto& out) {
     WriteInteger(out, Event::kTypeFieldNumber, record.tombstone ? Event::DELETE : Event::PUT);
     WriteMessage(out, Event::kKvFieldNumber, KeyValueFields(key, record));
-    if (previous != nullptr)
+    if (previous != nullptr) {
       WriteMessage(out, Event::kPrevKvFieldNumber, KeyValueFields(key, *previous));
+    }
   });
 }
 

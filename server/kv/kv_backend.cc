@@ -93,8 +93,9 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
     work_([weak = weak_from_this(), space] {
       const std::shared_ptr<Compactions> self = weak.lock();
       if (self == nullptr) return;
-      if (const std::shared_ptr<Mvcc> store = self->store())
+      if (const std::shared_ptr<Mvcc> store = self->store()) {
         self->ReportIfFailed(store, store->Reclaim(space));
+      }
       self->reclaiming_ = false;
     });
   }
@@ -230,8 +231,9 @@ void KvBackend::Reclaim(Mvcc::Space space) {
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
   // Verify the checksums of newly written large values. A restore has no options_.corruption and
   // skips this, because a single corrupt value must not make it fail.
-  if (options_.corruption && store_.health() == raft::Health::kHealthy)
+  if (options_.corruption && store_.health() == raft::Health::kHealthy) {
     RETURN_IF_ERROR(store_.Latest().CheckValues(View::Values::kNew));
+  }
   if (store_.health() == raft::Health::kHealthy) return mvcc()->Checkpoint(path);
   const StateCorruption::Finding finding = options_.corruption->finding();
   return DiskError(DataLoss("cannot copy a corrupt state database: {}", finding.text),

@@ -55,8 +55,9 @@ StateDirectory DirectoryOf(const KvStateMachineOptions& options) {
   };
   const auto on_error = [corruption = options.corruption,
                          fatal = options.on_background_error](const absl::Status& error) {
-    if (!ReportCorruption(corruption.get(), StateCorruption::Kind::kStalled, error) && fatal)
+    if (!ReportCorruption(corruption.get(), StateCorruption::Kind::kStalled, error) && fatal) {
       fatal(error);
+    }
   };
   return StateDirectory(options.env, options.data_dir,
                         {.write_ahead_log = false,
@@ -276,8 +277,9 @@ KvStateMachine::KvStateMachine(KvStateMachineOptions options, StateDirectory dir
 
 bool KvStateMachine::Require(const absl::Status& status) {
   if (status.ok()) return true;
-  if (!ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status))
+  if (!ReportCorruption(options_.corruption.get(), StateCorruption::Kind::kStalled, status)) {
     RequireDisk(status);
+  }
   COVER("repair.machine_stalls");
   return false;
 }
@@ -364,8 +366,9 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
     if (pending_.lineage.Advance(entry, digest, entry.data.starts_with(LandmarkCommand()))) {
       batch.SetMetadata(kLineageRow, pending_.lineage.Encode());
     }
-    if (store_.record_)
+    if (store_.record_) {
       recorded.push_back({&entry, batch.revision(), digest, batch.applied_state().time_ms});
+    }
   }
   if (store_.record_) store_.record_(state, recorded);
   const bool changes_metadata = batch.changes_metadata();

@@ -191,8 +191,9 @@ size_t CountClientLeases(const Mvcc& store) {
 Reply DoLeaseCommand(Batch& batch, const CommandView& command, Position at,
                      uint32_t cluster_version, const LeaseOwner& owner, Changes& changes) {
   using enum kvd::internal::Kind;
-  if (command.kind == LEASE_GRANT)
+  if (command.kind == LEASE_GRANT) {
     return Grant(batch, command, at, cluster_version, owner, changes);
+  }
   if (command.kind == LEASE_REVOKE) return Revoke(batch, command, cluster_version, changes);
   if (command.kind == LEASE_EXPIRE) return Expire(batch, command, at, cluster_version, changes);
   return Checkpoint(batch, command, at, changes);

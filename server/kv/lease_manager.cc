@@ -379,8 +379,9 @@ void LeaseManager::Handle(Request request) {
 }
 
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
-  if (result.error != ReplicaError::kNone)
+  if (result.error != ReplicaError::kNone) {
     return request.completion.Answer({.error = result.error});
+  }
   if (!LeadsIn(term)) return RetryLater(std::move(request));
   if (!established_ || term_ != term) {
     OnLeadership();

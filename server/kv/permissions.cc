@@ -150,8 +150,9 @@ absl::Status Permissions::Check(const etcdserverpb::PutRequest& request) const {
 }
 
 absl::Status Permissions::Check(const etcdserverpb::DeleteRangeRequest& request) const {
-  if (request.prev_kv())
+  if (request.prev_kv()) {
     RETURN_IF_ERROR(CheckKeys(Access::kRead, request.key(), request.range_end()));
+  }
   return CheckKeys(Access::kWrite, request.key(), request.range_end());
 }
 

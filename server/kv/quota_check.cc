@@ -57,8 +57,9 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& usage,
     ASSIGN_OR_RETURN(const KeyRecordPtr old, source.Get(key));
     if (seen.insert(key).second && old != nullptr) --added_keys;
   }
-  if (added_keys <= 0 || !ExceedsLimit(usage.keys + added_keys, quota.keys))
+  if (added_keys <= 0 || !ExceedsLimit(usage.keys + added_keys, quota.keys)) {
     return absl::OkStatus();
+  }
   return QuotaError(quota,
                     fmt::format("it has {} of {} keys, and the request adds {}", usage.keys,
                                 quota.keys, added_keys),

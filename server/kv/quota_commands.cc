@@ -122,8 +122,9 @@ std::string RemoveQuotaCommand(const std::string& prefix) {
 Reply DoQuotaCommand(Batch& batch, const CommandView& command, Index index) {
   if (command.kind == kvd::internal::QUOTA_SET) RETURN_IF_ERROR(SetQuota(batch, command, index));
   if (command.kind == kvd::internal::QUOTA_REMOVE) RETURN_IF_ERROR(RemoveQuota(batch, command));
-  if (command.kind == kvd::internal::QUOTA_CORRECTION)
+  if (command.kind == kvd::internal::QUOTA_CORRECTION) {
     RETURN_IF_ERROR(CorrectQuotas(batch, command, index));
+  }
   return ReplyWithRevision(batch.revision(), kvd::v1::QuotaChangeResponse());
 }
 

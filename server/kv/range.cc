@@ -257,8 +257,9 @@ absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, 
     const bool returned =
         record != nullptr && !request.count_only() && MatchesFilters(request, ViewOf(*record));
     if (returned && !request.keys_only()) record = source.WithValue(std::move(record));
-    if (returned)
+    if (returned) {
       RETURN_IF_ERROR(source.Charge(BytesInResponse(request, request.key(), ViewOf(*record))));
+    }
     return AnswerOneKey(record.get(), request, bytes_max, response);
   }
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());

@@ -219,8 +219,9 @@ absl::Status CheckDeletion(const ReadSource& source, const DeleteRangeRequest& r
   while (iterator.Next()) {
     RETURN_IF_ERROR(work.AddKeys(1));
     RETURN_IF_ERROR(work.Delete(iterator.key(), iterator.record()));
-    if (found != nullptr)
+    if (found != nullptr) {
       found->push_back({std::string(iterator.key()), CopyKeyRecord(iterator.record())});
+    }
   }
   return source.Require(iterator.status());
 }
@@ -455,8 +456,9 @@ class ReplyEstimate {
   absl::Status Add(const RangeRequest& request) {
     // Skip a future or compacted revision, because the state machine will reject the command.
     const Revision at = request.revision();
-    if (at > view_.revision() || (at > 0 && at < view_.applied_state().compacted))
+    if (at > view_.revision() || (at > 0 && at < view_.applied_state().compacted)) {
       return absl::OkStatus();
+    }
     // Don't measure a range that overlaps an earlier deletion in this command. view_ still has the
     // deleted keys, so the estimate would be too high.
     const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());

@@ -92,8 +92,9 @@ UnappliedLeases::Prediction UnappliedLeases::Predict(int64_t id,
         if (is_same_grant && !IsOpenTtlLease(*predicted.lease)) predicted.ended = true;
         break;
       case kCheckpoint:
-        if (is_same_grant && !predicted.lease->ended())
+        if (is_same_grant && !predicted.lease->ended()) {
           predicted.lease->remaining = change.lease.remaining;
+        }
         break;
       case kAlarm:
         break;

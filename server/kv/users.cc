@@ -253,8 +253,9 @@ absl::Status ExtendTokens(TokenExpiries& expiries, const CommandView& command) {
   if (!later) return MalformedCommandError(request.GetTypeName());
   std::erase_if(expiries, [&request](const auto& token) { return token.second < request.now(); });
   for (const auto& [id, end] : *later) {
-    if (expiries.size() < kRecordedTokensMax || expiries.contains(id))
+    if (expiries.size() < kRecordedTokensMax || expiries.contains(id)) {
       expiries[id] = std::max(expiries[id], end);
+    }
   }
   return absl::OkStatus();
 }

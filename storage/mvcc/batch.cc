@@ -260,8 +260,9 @@ std::optional<Lease> Batch::FindLease(int64_t id) const {
 }
 
 bool Batch::HasLease(int64_t id) const {
-  if (const auto at = leases_.find(id); at != leases_.end())
+  if (const auto at = leases_.find(id); at != leases_.end()) {
     return at->second && !at->second->ended();
+  }
   // Avoid store_.FindLease, which copies the lease, because this runs for every put with a lease.
   const MutexLock lock(store_.state_mutex_);
   const auto at = store_.leases_.find(id);
@@ -313,8 +314,9 @@ std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::str
   for (size_t bytes = 0; rows->Valid(); rows->Next()) {
     const std::string_view key = KeyOfAttached(rows->key());
     meter_.Charge(RowMeter::RowsOf(key));
-    if (const auto at = pending_.find(key); at != pending_.end() && !has_lease(at->second))
+    if (const auto at = pending_.find(key); at != pending_.end() && !has_lease(at->second)) {
       continue;
+    }
     keys.emplace_back(key);
     if (keys.size() >= max || bytes > bytes_max) break;
     bytes += key.size();
@@ -324,8 +326,9 @@ std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::str
   const bool scan_stopped_early = rows->Valid();
   if (const auto at = attached_.find(lease); at != attached_.end()) {
     for (const PendingKeys::value_type* key : at->second) {
-      if (key->first < from || (scan_stopped_early && key->first > KeyOfAttached(rows->key())))
+      if (key->first < from || (scan_stopped_early && key->first > KeyOfAttached(rows->key()))) {
         continue;
+      }
       // If only the smallest key is wanted, don't copy larger ones. Permission checks take this
       // path on every put.
       if (max == 1 && !keys.empty() && key->first >= keys.back()) continue;

@@ -221,8 +221,9 @@ bool KeyIterator::ResolvePast(std::optional<ChangeId> later) {
   }
   // A long key makes every lookup slower, so charge extra for its bytes beyond kBytesPerRow.
   const uint64_t long_bytes = key_.size() - std::min(key_.size(), RowMeter::kBytesPerRow);
-  if (!ChargeRows(kOldVersionCostRows + past_.reads() * long_bytes / kSearchedBytesPerRow))
+  if (!ChargeRows(kOldVersionCostRows + past_.reads() * long_bytes / kSearchedBytesPerRow)) {
     return false;
+  }
   if (*found) record_ = **found;
   return found->has_value();
 }

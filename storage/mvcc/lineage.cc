@@ -33,8 +33,9 @@ absl::StatusOr<Lineage> Lineage::Read(const View& view) {
 std::string Lineage::Encode() const {
   std::string bytes;
   for (const Landmark& landmark : landmarks_) {
-    for (const uint64_t number : {landmark.at.index, landmark.at.term, landmark.digest})
+    for (const uint64_t number : {landmark.at.index, landmark.at.term, landmark.digest}) {
       PutU64(bytes, number);
+    }
     PutU8(bytes, landmark.is_command);
   }
   return bytes;
@@ -72,8 +73,9 @@ Lineage::Match Lineage::Compare(const EntryClaim& claim) const {
   if (claim.digest != 0 && claim.index == applied_.index) return same_if(claim.digest == digest_);
   const Landmark* local = Find(claim.index);
   if (local == nullptr) return Match::kUnknown;
-  if (claim.digest != 0 && claim.index == local->at.index)
+  if (claim.digest != 0 && claim.index == local->at.index) {
     return same_if(claim.digest == local->digest);
+  }
   if (claim.term != 0 && claim.term != local->at.term) return Match::kDiverged;
   return claim.landmark == 0 ? Match::kUnknown : same_if(claim.landmark == local->digest);
 }

@@ -293,8 +293,9 @@ absl::StatusOr<Footprint> Mvcc::Measure(const KeyRange& range) const {
     keys += weight;
     bytes += weight * static_cast<double>(row_bytes) / static_cast<double>(rows);
   }
-  if (keys > 0)
+  if (keys > 0) {
     size.bytes = static_cast<uint64_t>(std::round(bytes / keys * static_cast<double>(size.keys)));
+  }
   return size;
 }
 

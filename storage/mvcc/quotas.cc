@@ -123,8 +123,9 @@ absl::StatusOr<std::shared_ptr<Quotas>> ReadQuotas(const DatabaseView& data, Rev
     if (!is_measured) entry.measured.reset();
   }
   if (!reader.ok() || usage_revision > revision) return CorruptStateError("has malformed quotas");
-  if (usage_revision < revision)
+  if (usage_revision < revision) {
     RETURN_IF_ERROR(CountHistory(data, usage_revision, revision, *quotas));
+  }
   return quotas;
 }
 

@@ -14,8 +14,9 @@ std::optional<RestoreRecord> DecodeRestoreRecord(std::string_view bytes, uint64_
                        .time_ms = static_cast<int64_t>(reader.U64()),
                        .last_write_ms = static_cast<int64_t>(reader.U64()),
                        .sources = ReadSourceClusters(reader)};
-  if (!reader.ok() || record.sources.empty() || !IsSameCluster(record.cluster_id, cluster_id))
+  if (!reader.ok() || record.sources.empty() || !IsSameCluster(record.cluster_id, cluster_id)) {
     return std::nullopt;
+  }
   return record;
 }
 

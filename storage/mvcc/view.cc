@@ -275,8 +275,9 @@ absl::StatusOr<uint64_t> View::LiveBytes(size_t leases) const {
   while (iterator.Next()) {
     const RecordView& record = iterator.record();
     bytes += CurrentKey(iterator.key()).size() + EncodedBytes(record);
-    if (record.out_of_line)
+    if (record.out_of_line) {
       bytes += ValueKey(record.mod, record.sub).size() + record.out_of_line.bytes;
+    }
     if (record.lease != 0) bytes += AttachedKey(record.lease, iterator.key()).size();
   }
   RETURN_IF_ERROR(iterator.status());
@@ -290,8 +291,9 @@ absl::StatusOr<KeySearch> View::SearchKeys(const KeyRange& range) const {
   while (rows->Valid() && search.Add(KeyOfCurrent(rows->key()))) rows->Next();
   absl::Status status = rows->status();
   // If the scan hit a disk error, search RocksDB's files one by one instead.
-  if (IsDiskError(status))
+  if (IsDiskError(status)) {
     status = data_->WithRocks(std::bind_front(&KeySearch::AddFiles, &search));
+  }
   RETURN_IF_ERROR(status);
   if (revision_ == state_.revision) return search;
   // Also add the keys from the later history, because they may have been deleted since revision_.
@@ -475,8 +477,9 @@ absl::Status View::CheckValues(Values which) const {
   const auto values = data_->Scan(ValueKey(after + 1, 0), ValueUpper());
   absl::Status status = values->status();
   const auto check = [&](const RecordView& record) {
-    if (status.ok() && record.out_of_line && record.mod > after)
+    if (status.ok() && record.out_of_line && record.mod > after) {
       status = ReadValue(*data_, record).status();
+    }
   };
   // Find the changed keys in the history. If that history is compacted, or if all values must be
   // checked, scan all keys instead.
@@ -527,8 +530,9 @@ absl::StatusOr<uint32_t> View::HashState() const {
 
 absl::StatusOr<uint32_t> View::HashLeasesAndUsers(uint32_t hash) const {
   const auto leases = data_->Scan(LeaseLower(), LeaseUpper());
-  for (; leases->Valid(); leases->Next())
+  for (; leases->Valid(); leases->Next()) {
     hash = Crc32c(leases->value(), Crc32c(leases->key(), hash));
+  }
   RETURN_IF_ERROR(leases->status());
   ASSIGN_OR_RETURN(const std::optional<std::string> users, GetMetadata(kUsersRow));
   return Crc32c(users.value_or(""), hash);

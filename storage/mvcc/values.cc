@@ -2,7 +2,6 @@
 
 #include "base/status.h"
 #include "storage/disk/disk_error.h"
-#include "storage/disk/files.h"
 #include "storage/mvcc/mvcc.h"
 
 namespace kv {

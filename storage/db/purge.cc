@@ -12,15 +12,15 @@ namespace {
 // One step garbage-collects at least one blob file, and more up to this total size.
 constexpr uint64_t kBlobBytesPerStepMax = uint64_t{128} << 20;
 
-PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB's compactions"}; }
+PurgeStep AwaitsCompactions() { return {.awaited = "RocksDB compactions"}; }
 
 // DiskSpace::spare is the free space minus the used space. A copy lowers the first and raises the
 // second, so it needs twice its size in `spare_bytes`.
 absl::Status CheckRoomToCopy(uint64_t bytes, uint64_t spare_bytes) {
   if (2 * bytes < spare_bytes) return absl::OkStatus();
   return ResourceExhausted(
-      "the disk has no room to rewrite the files: it needs {} MiB more free than kvd uses; enlarge "
-      "it, or delete other files on it",
+      "not enough disk space to rewrite the files: free space must exceed kvd's disk usage by {} "
+      "MiB; expand the disk, or delete other files on it",
       (2 * bytes >> 20) + 1);
 }
 
@@ -78,8 +78,9 @@ class RocksPurge final : public PurgePass {
     // Collect the tables to rewrite. Skip those whose sequence numbers are all 0, because they have
     // only one version of each key and no tombstones.
     for (const Table& table : tables) {
-      if (table.smallest_seqno <= sequence_ && table.largest_seqno != 0)
+      if (table.smallest_seqno <= sequence_ && table.largest_seqno != 0) {
         files_.insert(table.relative_filename);
+      }
     }
     return Enter(&RocksPurge::RewriteTables);
   }
@@ -100,9 +101,10 @@ class RocksPurge final : public PurgePass {
     std::vector<rocksdb::BlobMetaData> blobs = Blobs();
     const auto total_files = static_cast<double>(blobs.size());
     // Leave out the newest files as long as they postdate the pass or have no garbage.
-    while (!blobs.empty() &&
-           (blobs.back().blob_file_number > last_old_blob_ || blobs.back().garbage_blob_count == 0))
+    while (!blobs.empty() && (blobs.back().blob_file_number > last_old_blob_ ||
+                              blobs.back().garbage_blob_count == 0)) {
       blobs.pop_back();
+    }
     if (blobs.empty()) return Enter(&RocksPurge::ListFiles);
     uint64_t bytes_left = 0;
     uint64_t step_bytes = 0;

@@ -334,8 +334,9 @@ struct OpenDatabase {
     const auto is_same = [&file](const LiveFile& live) {
       return live.name == file.name && live.serial == file.serial;
     };
-    if (result.ok() || closed || std::ranges::none_of(LiveFiles(), is_same))
+    if (result.ok() || closed || std::ranges::none_of(LiveFiles(), is_same)) {
       return absl::OkStatus();
+    }
     return Report(result);
   }
   // Verifies the live files' checksums. Skips the SST and blob files that `wanted` rejects.
@@ -357,8 +358,9 @@ struct OpenDatabase {
     CheckFiles([&](const std::string& name) { return all || mentions(name); }).IgnoreError();
   }
   absl::Status Report(const absl::Status& error) const {
-    if (absl::IsDataLoss(error) && configured.on_corruption && !closed)
+    if (absl::IsDataLoss(error) && configured.on_corruption && !closed) {
       configured.on_corruption(error);
+    }
     return error;
   }
 
@@ -366,8 +368,9 @@ struct OpenDatabase {
     if (status.ok()) return absl::OkStatus();  // Fast path: this is called for every row.
     if (ShowsCorruption(status)) {
       std::string text = ErrorText(status);
-      if (text.find(path) == text.npos)
+      if (text.find(path) == text.npos) {
         text += "; the last file read was " + FileLedger::LastRead();
+      }
       return Report(CorruptFile("the database " + path, text, TypeOfRocksError(status)));
     }
     return FromRocks(status, fmt::format("cannot {} the database {}", action, path));
@@ -405,7 +408,7 @@ class BackgroundErrors : public rocksdb::EventListener {
       return;
     }
     if (reported_.exchange(true) || !report_) return;
-    report_(FromRocks(*error, fmt::format("a background write of the database failed (reason {})",
+    report_(FromRocks(*error, fmt::format("a background write to the database failed (reason {})",
                                           static_cast<int>(reason))));
   }
 
@@ -543,7 +546,7 @@ class RocksCursor final : public Cursor {
   bool Valid() const override { return valid_; }
   std::string_view key() const override { return key_; }
   std::string_view value() const override { return row_->value().ToStringView(); }
-  absl::Status status() const override { return database_.ConvertStatus(row_->status(), "walk"); }
+  absl::Status status() const override { return database_.ConvertStatus(row_->status(), "scan"); }
 
  private:
   // After this many steps, a cursor stops filling the block cache, so that it doesn't evict what
@@ -562,8 +565,9 @@ class RocksCursor final : public Cursor {
   }
   void Open(EmptyRanges::Range range) {
     rocksdb::ReadOptions options = Options();
-    if (database_.HasEmptyRanges(range.lower) && !range.upper.empty())
+    if (database_.HasEmptyRanges(range.lower) && !range.upper.empty()) {
       options.max_skippable_internal_keys = kDeadRowsMax;
+    }
     row_ = main_.emplace(database_, options, std::move(range)).get();
   }
   // Counts a step, and returns whether the main iterator is at the current row, so that no seek is
@@ -851,7 +855,7 @@ class RocksDatabase : public Database {
     // Verify MANIFEST and the other small files, but no SST or blob files.
     RETURN_IF_ERROR(open_->CheckFiles([](const std::string&) { return false; }));
     RETURN_IF_ERROR(FromRocks(
-        copied, fmt::format("cannot make the copy {} of the database {}", path, open_->path)));
+        copied, fmt::format("cannot create checkpoint {} of the database {}", path, open_->path)));
     RETURN_IF_ERROR(SyncDirectory(env_, ParentDirectory(path)));
     // Open the checkpoint read-only, so that the caller can see which writes it contains.
     DatabaseOptions options;
@@ -872,8 +876,9 @@ class RocksDatabase : public Database {
   absl::StatusOr<bool> Reclaim() override {
     if (!CanCompact()) return false;
     RETURN_IF_ERROR(Flush());  // Tombstones free no space while they are in a memtable.
-    for (rocksdb::ColumnFamilyHandle* family : open_->families)
+    for (rocksdb::ColumnFamilyHandle* family : open_->families) {
       RETURN_IF_ERROR(StartCompaction(family));
+    }
     return true;
   }
 
@@ -966,7 +971,7 @@ class RocksDatabase : public Database {
     ASSIGN_OR_RETURN(const std::string tail,
                      reader.ReadUnchecked(file.bytes - file.tail.size(), file.tail.size()));
     if (tail == file.tail && !file.was_truncated) return absl::OkStatus();
-    return CorruptFile(open_->path + "/" + file.name, "it was cut, changed or replaced");
+    return CorruptFile(open_->path + "/" + file.name, "it was truncated, modified or replaced");
   }
 
   // A memtable keeps every version of a key, and a flush drops the old ones. So flush once skipping
@@ -1047,10 +1052,11 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
   const auto mentions = [&text](std::string_view words) { return text.find(words) != text.npos; };
   const DiskErrorType type = TypeOfRocksError(status);
   if (status.IsNoSpace()) {
-    return DiskError(ResourceExhausted("cannot open the database {}: the disk is full; free some "
-                                       "space and start kvd again ({})",
-                                       path, text),
-                     type);
+    return DiskError(
+        ResourceExhausted(
+            "cannot open the database {}: disk full; free some space and restart kvd ({})", path,
+            text),
+        type);
   }
   if (status.IsIOError() && type == DiskErrorType::kOther &&
       (mentions("lock hold by") || mentions("While lock file"))) {
@@ -1060,7 +1066,7 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
   const bool unknown_format = mentions("format_version") || mentions("nknown format");
   if (unknown_format && HasNewerTable(env, path)) {
     return FailedPrecondition(
-        "the database {} was written by a newer release; start that release, or a newer one ({})",
+        "the database {} was written by a newer release; use that release or a later one ({})",
         path, text);
   }
   if (ShowsCorruption(status) || unknown_format || mentions("Column family not found")) {
@@ -1083,9 +1089,8 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
       if (!IsDataFile(name) && !name.ends_with(".log")) continue;
       uint64_t size = 0;
       if (!env->GetFileSize(fmt::format("{}/{}", path, name), &size).ok() || size == 0) continue;
-      return DataLoss(
-          "the database {} is damaged: it has the file {}, but the file CURRENT is missing", path,
-          name);
+      return DataLoss("the database {} is corrupt: it contains {}, but its CURRENT file is missing",
+                      path, name);
     }
   }
   if (create_if_missing) return absl::OkStatus();
@@ -1146,7 +1151,9 @@ absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
     if (!described.contains(name)) {
       // The MANIFEST doesn't list this file. That is normal in a closed database, which may have
       // obsolete files, but means corruption in a checkpoint. Only the former has an IDENTITY file.
-      if (!has("IDENTITY")) return CorruptFile("the MANIFEST of " + path, "it lacks " + name);
+      if (!has("IDENTITY")) {
+        return CorruptFile("the MANIFEST of " + path, "it does not list " + name);
+      }
       ASSIGN_OR_RETURN(described[name], MeasureFile(env, path, name));
     }
     files.push_back(described[name]);

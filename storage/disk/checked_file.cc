@@ -18,15 +18,16 @@ constexpr size_t kCheckedPieceBytes = size_t{1} << 20;
 
 absl::Status ReadFailed(const std::string& path, const rocksdb::Status& status) {
   if (status.IsPathNotFound() || status.IsNotFound()) return CorruptFile(path, "it is missing");
-  if (ShowsCorruption(status))
+  if (ShowsCorruption(status)) {
     return CorruptFile(path, ErrorText(status), TypeOfRocksError(status));
+  }
   return FromRocks(status, "cannot read " + path);
 }
 
 }  // namespace
 
 absl::Status CorruptFile(const std::string& path, std::string_view how, DiskErrorType type) {
-  return DiskError(DataLoss("{} is damaged: {}", path, how), type);
+  return DiskError(DataLoss("{} is corrupt: {}", path, how), type);
 }
 
 absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
@@ -35,7 +36,8 @@ absl::Status CheckFileSize(rocksdb::Env* env, const std::string& directory,
   uint64_t bytes = 0;
   RETURN_IF_ERROR(ReadFailed(path, env->GetFileSize(path, &bytes)));
   if (bytes == file.bytes || (file.grows && bytes > file.bytes)) return absl::OkStatus();
-  return CorruptFile(path, fmt::format("it has {} bytes instead of {}", bytes, file.bytes));
+  return CorruptFile(path,
+                     fmt::format("size mismatch: got {} bytes, expected {}", bytes, file.bytes));
 }
 
 absl::StatusOr<ExpectedFile> MeasureFile(rocksdb::Env* env, const std::string& directory,
@@ -76,7 +78,7 @@ absl::StatusOr<std::string> CheckedFile::Next() {
   if (offset_ < file_.bytes) return piece;
   if (!file_.crc32c || crc32c_ == *file_.crc32c) return piece;
   return CorruptFile(
-      path_, fmt::format("it has the checksum {:08x} instead of {:08x}", crc32c_, *file_.crc32c));
+      path_, fmt::format("checksum mismatch: got {:08x}, expected {:08x}", crc32c_, *file_.crc32c));
 }
 
 absl::StatusOr<uint32_t> CheckedFile::ReadAll() {
@@ -105,7 +107,8 @@ absl::StatusOr<std::string> CheckedFile::ReadUnchecked(uint64_t offset, size_t b
   RETURN_IF_ERROR(
       ReadFailed(path_, handle_->Read(offset, aligned_bytes, {}, &read, start, nullptr)));
   if (read.size() < bytes) {
-    return CorruptFile(path_, fmt::format("it has fewer than {} bytes", offset + bytes));
+    return CorruptFile(path_,
+                       fmt::format("it is truncated (expected at least {} bytes)", offset + bytes));
   }
   if (read.data() != buffer.data()) buffer.assign(read.data(), bytes);
   buffer.resize(bytes);

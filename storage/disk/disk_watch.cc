@@ -79,7 +79,7 @@ class Watched {
 const char* ObjectOf(const std::string& path) {
   if (path.find("/member/log") != std::string::npos) return "the log";
   if (path.find("/member/state-") != std::string::npos) return "the state";
-  return "a file of the data directory";
+  return "a file in the data directory";
 }
 
 // The reserve of file descriptors. They all refer to /dev/null.

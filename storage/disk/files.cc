@@ -79,9 +79,8 @@ absl::Status FromRocks(const rocksdb::Status& status, std::string_view what) {
   } else if (ShowsCorruption(status)) {
     code = absl::StatusCode::kDataLoss;
   } else if (status.IsNoSpace()) {
-    return DiskError(
-        ResourceExhausted("{}: the disk is full; free some space and try again ({})", what, text),
-        DiskErrorType::kOutOfSpace);
+    return DiskError(ResourceExhausted("{}: disk full; free some space and retry ({})", what, text),
+                     DiskErrorType::kOutOfSpace);
   } else if (status.IsInvalidArgument() || status.IsNotSupported()) {
     code = absl::StatusCode::kFailedPrecondition;
   }
@@ -139,7 +138,8 @@ absl::StatusOr<std::optional<std::string>> ReadFile(rocksdb::Env* env, const std
   if (!exists) return std::nullopt;
   ASSIGN_OR_RETURN(const uint64_t size, FileBytes(env, path));
   if (size > bytes_max) {
-    return DataLoss("{} is damaged: it has {} bytes, but the limit is {}", path, size, bytes_max);
+    return DataLoss("{} is corrupt: its size of {} bytes exceeds the limit of {}", path, size,
+                    bytes_max);
   }
   return InputFile(env, path).Take(size);
 }
@@ -271,8 +271,7 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
                                     std::string_view origin, uint32_t known_format) {
   if (bytes.size() < kFrameBytes) {
     return DataLoss(
-        "{} is damaged: it has only {} bytes, too few for a file of kind \"{}\"; replace it with "
-        "an intact copy",
+        "{} is corrupt: {} bytes is too short for a \"{}\" file; replace it with an intact copy",
         origin, bytes.size(), kind);
   }
   ByteReader tail(bytes.substr(bytes.size() - sizeof(uint32_t)));
@@ -280,33 +279,34 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
   const uint32_t computed = Crc32c(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   if (stored != computed) {
     return DataLoss(
-        "{} is damaged: it has the checksum {:08x} instead of {:08x}; replace it with an intact "
+        "{} is corrupt: checksum mismatch: got {:08x}, expected {:08x}; replace it with an intact "
         "copy",
         origin, computed, stored);
   }
   ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
   std::string found(reader.Take(kKindBytes));
   while (!found.empty() && found.back() == '\0') found.pop_back();
-  if (reader.Take(kMagic.size()) != kMagic)
-    return FailedPrecondition("{} is not a file of kvd", origin);
+  if (reader.Take(kMagic.size()) != kMagic) {
+    return FailedPrecondition("{} is not a kvd file", origin);
+  }
   Record record{.kind = found};
   record.format = reader.U32();
   record.minimum_reader = reader.U32();
   record.body = std::string(reader.Bytes());
   if (!reader.AtEnd()) {
     return DataLoss(
-        "{} is damaged: its length does not match its content; replace it with an intact copy",
+        "{} is corrupt: its length does not match its content; replace it with an intact copy",
         origin);
   }
   if (found != kind) {
     return FailedPrecondition(
-        "{} is a file of kind \"{}\" instead of \"{}\"; put the right file there", origin, found,
+        "{} has file type \"{}\", expected \"{}\"; replace it with the correct file", origin, found,
         kind);
   }
   if (record.minimum_reader > known_format) {
     return FailedPrecondition(
-        "{} was written by a newer release: it needs a reader of format {}, but this release reads "
-        "formats up to {}; start the release that wrote it, or a newer one",
+        "{} was written by a newer release: it requires format {}, but this release supports "
+        "formats up to {}; use the release that wrote it or a later one",
         origin, record.minimum_reader, known_format);
   }
   return record;

@@ -28,7 +28,7 @@ namespace kv {
 
 // The repair instructions at the end of an error message about a member's corrupt data.
 inline constexpr std::string_view kReplaceMemberStep =
-    "check the disk, move the data directory away, then remove this member and add it again; if no "
+    "check the disk, move the data directory aside, then remove and re-add this member; if no "
     "other member has the data, restore a backup with \"kvctl snapshot restore\"";
 // Converts a RocksDB status to a disk error (disk_error.h). The message is "<what>: <RocksDB's
 // text>", so `what` must name the file and the failed action.

@@ -54,7 +54,7 @@ std::string EncodePair(uint64_t first, uint64_t second) {
 
 template <typename... Args>
 absl::Status CorruptLog(fmt::format_string<Args...> format, Args&&... args) {
-  return DataLoss("the Raft log (member/log in the data directory) is damaged: {}",
+  return DataLoss("the Raft log (member/log in the data directory) is corrupt: {}",
                   fmt::format(format, std::forward<Args>(args)...));
 }
 
@@ -67,7 +67,7 @@ absl::StatusOr<std::optional<Pair>> ReadPair(const DatabaseView& view, std::stri
   const Pair pair{reader.U64(), reader.U64()};
   const uint32_t stored = reader.U32();
   if (!reader.AtEnd() || stored != Crc32c(std::string_view(*value).substr(0, 16))) {
-    return CorruptLog("the checksum of its record \"{}\" is wrong", name);
+    return CorruptLog("checksum mismatch in its \"{}\" record", name);
   }
   return pair;
 }
@@ -83,12 +83,12 @@ absl::StatusOr<EntryPtr> DecodeEntry(Index index, std::string_view value) {
   entry->data = std::string(reader.rest());
   if (!reader.ok()) return CorruptLog("entry {} is too short ({} bytes)", index, value.size());
   if (!HasValidChecksum(*entry)) {
-    return CorruptLog("the checksum of entry {} (term {}) is wrong", index, entry->term);
+    return CorruptLog("checksum mismatch in entry {} (term {})", index, entry->term);
   }
   if (kind > static_cast<uint8_t>(EntryKind::kMembers)) {
     return FailedPrecondition(
-        "entry {} (term {}) of the Raft log has the unknown kind {}; start the release that wrote "
-        "it, or a newer one",
+        "entry {} (term {}) of the Raft log has unknown type {}; use the release that wrote it or "
+        "a later one",
         index, entry->term, kind);
   }
   return entry;
@@ -148,14 +148,15 @@ absl::StatusOr<LogStore::Contents> LogStore::Load() {
   Contents contents;
   ASSIGN_OR_RETURN(const auto hard_state, ReadPair<HardState>(*view, kHardStateKey, "hard state"));
   ASSIGN_OR_RETURN(const auto base, ReadPair<Position>(*view, kBaseKey, "base"));
-  ASSIGN_OR_RETURN(contents.installing, ReadPair<Position>(*view, kInstallingKey, "adopting"));
+  ASSIGN_OR_RETURN(contents.installing, ReadPair<Position>(*view, kInstallingKey, "installing"));
   if (hard_state) contents.hard_state = *hard_state;
   if (base) contents.base = *base;
   ASSIGN_OR_RETURN(const std::optional<std::string> members, view->Get(kBaseMembersKey));
   // The stored membership starts with the base that it belongs to. Ignore it if the base has moved.
   const std::string prefix = EncodePair(contents.base.index, contents.base.term);
-  if (members && members->starts_with(prefix))
+  if (members && members->starts_with(prefix)) {
     contents.base_members = members->substr(prefix.size());
+  }
   RETURN_IF_ERROR(LoadEntries(*view, contents));
   if (!format && !contents.empty()) return CorruptLog("its format record is missing");
   if (contents.hard_state.term < contents.last().term) {

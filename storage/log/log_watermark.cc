@@ -48,8 +48,8 @@ absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin)
 absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) {
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
   if (!bytes || bytes->size() != 2 * kSlotBytes) {
-    return DataLoss("{} is damaged: it has {} bytes instead of {}", path, bytes ? bytes->size() : 0,
-                    2 * kSlotBytes);
+    return DataLoss("{} is corrupt: size mismatch: got {} bytes, expected {}", path,
+                    bytes ? bytes->size() : 0, 2 * kSlotBytes);
   }
   std::optional<Slot> newest;
   for (size_t i = 0; i < 2; ++i) {
@@ -61,10 +61,10 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
       return slot.status();
     }  // Ignore other errors: they may come from a torn write, which leaves the other slot valid.
   }
-  if (!newest) return DataLoss("{} is damaged: the checksums of both its slots are wrong", path);
+  if (!newest) return DataLoss("{} is corrupt: checksum mismatch in both slots", path);
   if (newest->format < kWatermarkFormat) {
     return FailedPrecondition(
-        "{} was written by a release that is no longer supported; go through kvd 0.3.0 first, "
+        "{} was written by a release that is no longer supported; upgrade to kvd 0.3.0 first, "
         "following its upgrade guide",
         path);
   }
@@ -99,8 +99,9 @@ absl::StatusOr<std::unique_ptr<LogWatermark>> LogWatermark::Open(rocksdb::Env* e
   } else if (contents.empty() && !read_only) {
     RETURN_IF_ERROR(watermark->Create());
   } else {
-    return DataLoss("{} is missing, but the Raft log beside it ends at index {} (term {})", path,
-                    contents.last().index, contents.last().term);
+    return DataLoss(
+        "{} is missing, but the Raft log in the same directory ends at index {} (term {})", path,
+        contents.last().index, contents.last().term);
   }
   if (read_only) return watermark;
   RETURN_IF_ERROR(FromRocks(env->NewRandomRWFile(path, &watermark->file_, rocksdb::EnvOptions()),
@@ -164,20 +165,20 @@ absl::Status LogWatermark::Check(const LogStore::Contents& contents) const {
   const Position last = contents.last();
   if (last.index < mark_.commit || last.index < mark_.last.index) {
     return DataLoss(
-        "the Raft log is damaged: it ends at index {} (term {}), but {} records that it reached "
+        "the Raft log is corrupt: it ends at index {} (term {}), but {} records that it reached "
         "index {} (term {}) and that index {} was committed",
         last.index, last.term, path_, mark_.last.index, mark_.last.term, mark_.commit);
   }
   if (contents.hard_state.term < mark_.term) {
     return DataLoss(
-        "the Raft log is damaged: its hard state has term {}, but {} records that it reached term "
+        "the Raft log is corrupt: its hard state has term {}, but {} records that it reached term "
         "{}",
         contents.hard_state.term, path_, mark_.term);
   }
   if (contents.hard_state.term == mark_.term && mark_.vote != 0 &&
       contents.hard_state.vote != mark_.vote) {
     return DataLoss(
-        "the Raft log is damaged: its hard state has a vote for member {:016x} in term {}, but {} "
+        "the Raft log is corrupt: its hard state has a vote for member {:016x} in term {}, but {} "
         "records a vote for member {:016x}",
         contents.hard_state.vote, mark_.term, path_, mark_.vote);
   }
@@ -186,7 +187,7 @@ absl::Status LogWatermark::Check(const LogStore::Contents& contents) const {
   const bool comparable = mark_.last.term != 0 && mark_.last.index >= contents.base.index;
   if (comparable && !contents.Holds(mark_.last)) {
     return DataLoss(
-        "the Raft log is damaged: it covers index {} (term {}) to index {} (term {}), but not "
+        "the Raft log is corrupt: it covers index {} (term {}) to index {} (term {}), but not "
         "index {} of term {}, which {} records as written",
         contents.base.index, contents.base.term, last.index, last.term, mark_.last.index,
         mark_.last.term, path_);

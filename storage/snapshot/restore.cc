@@ -52,7 +52,7 @@ absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& p
   options.cluster_version = reader.U32();
   if (!record.WasFullyParsedBy(reader)) {
     return DataLoss(
-        "{} is damaged: it has the wrong length; empty the data directory and run \"kvctl snapshot "
+        "{} is corrupt: it has the wrong length; empty the data directory and run \"kvctl snapshot "
         "restore\" again",
         path);
   }
@@ -67,9 +67,9 @@ absl::Status CheckFreeSpace(rocksdb::Env* env, const std::string& data_dir, uint
   const uint64_t free = FreeDiskBytes(env, existing);
   if (free >= needed) return absl::OkStatus();
   return ResourceExhausted(
-      "cannot restore the backup: it needs about {} MiB, but the disk of {} has only {} MiB free; "
-      "free some space, or use a larger disk",
-      (needed >> 20) + 1, data_dir, free >> 20);
+      "cannot restore the backup: it needs about {} MiB, but only {} MiB of disk space is free in "
+      "{}; free some space, or use a larger disk",
+      (needed >> 20) + 1, free >> 20, data_dir);
 }
 
 // Verifies the snapshot and unpacks it into restore.part. Sets the fields of `options` that
@@ -81,7 +81,7 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
   if (options.BumpFor(revision) >
       static_cast<uint64_t>(kRevisionMax - std::min(kRevisionMax, revision))) {
     return InvalidArgument(
-        "the revision {} of the backup cannot be raised by {}: the maximum is {}; use a lower "
+        "cannot bump the backup's revision {} by {}: the maximum is {}; use a lower "
         "--bump-revision",
         revision, options.BumpFor(revision), kRevisionMax);
   }
@@ -123,8 +123,8 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
   ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, data_dir));
   if (std::ranges::count(names, "member") > 0) {
     return FailedPrecondition(
-        "cannot restore the backup: the data directory {} is not empty (it has the data of a "
-        "member); stop that member and move its files aside, or use another directory",
+        "cannot restore the backup: the data directory {} is not empty (it contains a member's "
+        "data); stop that member and move its files aside, or use another directory",
         data_dir);
   }
   for (const std::string& name : names) {
@@ -135,8 +135,8 @@ absl::Status CheckRestoreTarget(rocksdb::Env* env, const std::string& data_dir) 
     if (name.starts_with(kRestoreDownloadFile)) continue;
     const bool has_identity = std::ranges::count(names, "identity") > 0;
     return FailedPrecondition(
-        "cannot restore the backup: the data directory {} is not empty (it has {}); use an empty "
-        "data directory{}",
+        "cannot restore the backup: the data directory {} is not empty (it contains {}); use an "
+        "empty data directory{}",
         data_dir, name,
         has_identity
             ? ". With --restore-from=-, send the backup to the member whose log says \"waiting "
@@ -150,8 +150,9 @@ absl::StatusOr<bool> RequestRestore(rocksdb::Env* env, const std::string& data_d
   ASSIGN_OR_RETURN(const bool prepared, FileExists(env, DirectoryIn(data_dir)));
   ASSIGN_OR_RETURN(const bool has_wanted_file, FileExists(env, WantedIn(data_dir)));
   if (prepared && has_wanted_file) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
-  if (!prepared && !has_wanted_file)
+  if (!prepared && !has_wanted_file) {
     RETURN_IF_ERROR(WriteFileAtomically(env, WantedIn(data_dir), ""));
+  }
   return prepared;
 }
 
@@ -224,8 +225,8 @@ absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
 
 std::string RestoreConflictMessage(const std::string& data_dir) {
   return fmt::format(
-      "{} has both a member and a restored backup. To use the backup, restore it into an empty "
-      "data directory. To keep the member, move {} away",
+      "{} contains both a member and a restored backup. To use the backup, restore it into an "
+      "empty data directory. To keep the member, move {} aside",
       data_dir, DirectoryIn(data_dir));
 }
 

@@ -43,7 +43,7 @@ absl::Status CompareFiles(rocksdb::Env* env, const Snapshot& snapshot,
     if (found.bytes == expected.bytes && found.crc32c == expected.crc32c) continue;
     return CorruptFile(
         snapshot.path + "/" + names[i],
-        fmt::format("it has {} bytes with checksum {:08x} instead of {} bytes with checksum {:08x}",
+        fmt::format("got {} bytes with checksum {:08x}, expected {} bytes with checksum {:08x}",
                     found.bytes, found.crc32c, expected.bytes, expected.crc32c));
   }
   return absl::OkStatus();
@@ -103,7 +103,7 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
   }
   if (!record.WasFullyParsedBy(reader)) {
     return InvalidArgument("the snapshot is invalid: its manifest {}; take a new snapshot",
-                           reader.ok() ? "has unknown extra fields" : "is cut off");
+                           reader.ok() ? "has unknown extra fields" : "is truncated");
   }
   return manifest;
 }
@@ -140,7 +140,7 @@ absl::StatusOr<Snapshot> VerifySnapshot(rocksdb::Env* env, const std::string& pa
   const std::vector<ManifestEntry>& files = snapshot.manifest.files;
   if (!std::ranges::equal(files, names, {}, &ManifestEntry::name)) {
     return DataLoss(
-        "the snapshot {} is damaged: its {} files do not match the {} files in its manifest; take "
+        "the snapshot {} is corrupt: its {} files do not match the {} files in its manifest; take "
         "a new snapshot, or run the restore again",
         path, names.size(), files.size());
   }

@@ -16,21 +16,21 @@ constexpr std::string_view kSnapshotFileKind = "kvd backup";
 constexpr uint64_t kHeaderBytesMax = uint64_t{16} << 20;
 
 absl::Status CorruptSnapshotFile(const std::string& path, std::string_view how) {
-  return DataLoss("the backup {} is damaged: {}; use another copy of it, or another backup", path,
+  return DataLoss("the backup {} is corrupt: {}; use another copy of it, or another backup", path,
                   how);
 }
 
 absl::Status NotASnapshotFile(const std::string& path, std::string_view why) {
   return FailedPrecondition(
-      "{} is not a backup of kvd or etcd, or is incomplete: {}; use a file that \"snapshot save\" "
-      "made",
+      "{} is not a kvd or etcd backup, or is incomplete: {}; use a file created by \"snapshot "
+      "save\"",
       path, why);
 }
 
 // Reads between 1 and `bytes` bytes of a snapshot file.
 absl::StatusOr<std::string> NextPiece(InputFile& input, uint64_t bytes) {
   ASSIGN_OR_RETURN(std::string piece, input.Next(bytes));
-  if (piece.empty()) return CorruptSnapshotFile(input.path(), "it became shorter during the read");
+  if (piece.empty()) return CorruptSnapshotFile(input.path(), "it was truncated while being read");
   return piece;
 }
 
@@ -41,7 +41,7 @@ absl::Status RejectCompressedFile(rocksdb::Env* env, const std::string& path) {
   const std::string head = InputFile(env, path).Take(kSnapshotFileBlockBytes).value_or("");
   for (const auto& [program, offset, signature] : kSignatures) {
     if (head.starts_with(kSnapshotFileKind) || head.find(signature, offset) != offset) continue;
-    return FailedPrecondition("{} is packed with {}; unpack it, and use the backup in it", path,
+    return FailedPrecondition("{} is in {} format; extract the backup from it first", path,
                               program);
   }
   return absl::OkStatus();
@@ -53,8 +53,7 @@ absl::StatusOr<uint64_t> ContentBytes(rocksdb::Env* env, const std::string& path
   if (size == 0) return NotASnapshotFile(path, "it is empty");
   RETURN_IF_ERROR(RejectCompressedFile(env, path));
   if (size % kSnapshotFileBlockBytes != Sha256::kBytes) {
-    return NotASnapshotFile(path,
-                            fmt::format("its size of {} bytes is impossible for a backup", size));
+    return NotASnapshotFile(path, fmt::format("{} bytes is not a valid backup size", size));
   }
   return size - Sha256::kBytes;
 }
@@ -71,7 +70,7 @@ absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
   header.keys = static_cast<int64_t>(reader.U64());
   const std::string_view manifest = reader.Bytes();
   if (!record.WasFullyParsedBy(reader) || header.revision < 1 || header.keys < 0) {
-    return CorruptSnapshotFile(path, "its header contains impossible values");
+    return CorruptSnapshotFile(path, "its header contains invalid values");
   }
   ASSIGN_OR_RETURN(header.manifest, DecodeManifest(manifest));
   return header;
@@ -82,24 +81,23 @@ absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::strin
                                               uint64_t content_bytes, std::string& bytes) {
   ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
   if (!bytes.starts_with(kSnapshotFileKind)) {
-    return NotASnapshotFile(path, "it does not start with the header of a backup");
+    return NotASnapshotFile(path, "it does not start with a backup header");
   }
   const uint64_t length = bytes.size() < kRecordHeadBytes ? UINT64_MAX : RecordBytes(bytes);
   if (length > std::min(content_bytes, kHeaderBytesMax)) {
-    return CorruptSnapshotFile(path, "its header has an impossible length");
+    return CorruptSnapshotFile(path, "its header has an invalid length");
   }
   ASSIGN_OR_RETURN(const std::string rest, input.Take(length - bytes.size()));
   bytes += rest;
   ASSIGN_OR_RETURN(SnapshotFileHeader header, DecodeFileHeader(bytes, path));
   uint64_t expected = bytes.size();
   for (const ManifestEntry& file : header.manifest.files) {
-    if (file.bytes > content_bytes)
-      return CorruptSnapshotFile(path, "files are missing at its end");
+    if (file.bytes > content_bytes) return CorruptSnapshotFile(path, "it is truncated");
     expected += file.bytes;
   }
   if (expected + SnapshotFilePadding(expected) != content_bytes) {
     return CorruptSnapshotFile(
-        path, fmt::format("it has {} bytes, but its header announces {}", content_bytes, expected));
+        path, fmt::format("it has {} bytes, but its header specifies {}", content_bytes, expected));
   }
   return header;
 }
@@ -121,8 +119,8 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
   }
   if (file_crc32c == file.crc32c) return copy ? copy->Finish() : absl::OkStatus();
   return CorruptSnapshotFile(
-      input.path(), fmt::format("the file {} in it has the checksum {:08x} instead of {:08x}",
-                                file.name, file_crc32c, file.crc32c));
+      input.path(), fmt::format("checksum mismatch in {}: got {:08x}, expected {:08x}", file.name,
+                                file_crc32c, file.crc32c));
 }
 
 // Rejects snapshots from unsupported old releases. They have cluster version 1, just like those of
@@ -135,8 +133,8 @@ absl::Status RequireFileChecksums(rocksdb::Env* env, const std::string& path,
   const auto is_checked = [](const ExpectedFile& file) { return file.crc32c.has_value(); };
   if (std::ranges::all_of(files, is_checked)) return absl::OkStatus();
   return FailedPrecondition(
-      "{} was written by a release that is no longer supported; go through kvd 0.3.0 first: "
-      "restore it with that release, and save a new snapshot",
+      "{} was written by a release that is no longer supported; restore it with kvd 0.3.0 first, "
+      "then save a new snapshot",
       path);
 }
 
@@ -224,7 +222,7 @@ absl::StatusOr<std::string> ComputeFileSha256(rocksdb::Env* env, const std::stri
   const std::string computed = sum.Finish();
   if (stored == computed || check == CheckSha256::kNo) return HexOf(computed);
   return CorruptSnapshotFile(
-      path, fmt::format("its SHA-256 is {} instead of {}", HexOf(computed), HexOf(stored)));
+      path, fmt::format("its SHA-256 is {}, expected {}", HexOf(computed), HexOf(stored)));
 }
 
 absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::string& path,
@@ -256,8 +254,9 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
         progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
   if (target.empty()) return info;
-  if (info.header.cluster_version == 1)
+  if (info.header.cluster_version == 1) {
     RETURN_IF_ERROR(RequireFileChecksums(env, path, target, info.header.manifest));
+  }
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
                                       EncodeManifest(info.header.manifest)));
   return info;
@@ -273,13 +272,14 @@ void SnapshotFileChecker::Append(std::string_view bytes) {
 
 absl::Status SnapshotFileChecker::Finish() {
   if (bytes_ % kSnapshotFileBlockBytes != Sha256::kBytes) {
-    return DataLoss("the download of the backup was cut off after {} bytes; save the backup again",
+    return DataLoss("the backup download was truncated after {} bytes; save the backup again",
                     bytes_);
   }
   const std::string computed = sum_.Finish();
   if (computed != last_) {
     return DataLoss(
-        "the backup was damaged on its way: its SHA-256 is {} instead of {}; save the backup again",
+        "the backup was corrupted in transit: its SHA-256 is {}, expected {}; save the backup "
+        "again",
         HexOf(computed), HexOf(last_));
   }
   return absl::OkStatus();

@@ -101,8 +101,8 @@ inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
 inline constexpr std::string_view kSortingStep = "sorting";
 // The warning shown when a state with quotas is exported to etcd's format.
 inline constexpr char kEtcdFormatLacksQuotas[] =
-    "the backup lacks the quotas of prefixes, because etcd's format has none; to keep them, "
-    "declare them in the settings, or use a backup with --snapshot-format=kvd";
+    "the backup does not include prefix quotas, because etcd's format cannot store them; to keep "
+    "them, declare them in the configuration, or take a backup with --snapshot-format=kvd";
 
 // Whether the SHA-256 at the end of the file must match its content.
 enum class CheckSha256 { kYes, kNo };

@@ -175,7 +175,7 @@ TEST_CASE("a member with a corrupt log entry does not start and can be replaced"
   story.cluster().Start(follower);
   const auto disk = [&] { return follower.process->node->membership_status().disk; };
   story.cluster().Await("the advice", [&] { return disk().needs_operator(); }, 5 * kSecond);
-  CHECK(disk().damage().find("checksum of entry") != std::string::npos);
+  CHECK(disk().damage().find("checksum mismatch in entry") != std::string::npos);
   CHECK_FALSE(follower.serving());
   Host& fresh = story.Join(kLearner);
   CHECK(story

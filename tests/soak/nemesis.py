@@ -258,7 +258,7 @@ class Nemesis:
             self.wait(1)  # A member whose write has just failed is still exiting.
             # A member exits if its disk is full at its first start. systemd would start it again.
             if may_be_empty and member.exit_status() == 1:
-                assert re.search("cannot start: .*the disk is full", member.log()[-2000:]), member.log()[-2000:]
+                assert re.search("cannot start: .*disk full", member.log()[-2000:]), member.log()[-2000:]
                 member.await_exit()
                 member.start()
             member.check_no_exit()

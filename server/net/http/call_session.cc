@@ -102,9 +102,8 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
     if (value == "gzip") {
       call.in_.AcceptGzip();
     } else if (value != "identity") {
-      call.rejection_ = Unimplemented(
-          "this server cannot decompress messages with grpc-encoding {}; it accepts {}",
-          value.substr(0, kQuotedBytesMax), kGrpcEncodings);
+      call.rejection_ = Unimplemented("unsupported grpc-encoding {}; supported encodings: {}",
+                                      value.substr(0, kQuotedBytesMax), kGrpcEncodings);
     }
   } else if (name == "origin" && call.plain_ != nullptr) {
     call.plain_->origin = value.substr(0, kAnonymousBytesMax);
@@ -119,8 +118,9 @@ void CallSession::OnHeader(HttpCall& call, std::string_view name, std::string_vi
 void CallSession::OnMetadata(HttpCall& call, std::string_view name, std::string_view value) {
   constexpr std::string_view kJsonPrefix = "grpc-metadata-";
   constexpr absl::string_view kBearer = "bearer ";
-  if (call.plain_ != nullptr && name.starts_with(kJsonPrefix))
+  if (call.plain_ != nullptr && name.starts_with(kJsonPrefix)) {
     name.remove_prefix(kJsonPrefix.size());
+  }
   // Truncating is safe because no valid token is this long. The token is counted more than once
   // because the service and the JSON gateway each keep a copy.
   const auto keep_token = [&call](std::string_view token) {
@@ -183,8 +183,9 @@ bool CallSession::IsOriginAllowed(const HttpCall& call) const {
   if (plain.same_origin) return true;
   // Let the web console load its scripts, so that it can display the error when its API calls are
   // rejected.
-  if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js"))
+  if (call.verb_ == HttpCall::Verb::kGet && ParseTarget(plain.target).path.ends_with(".js")) {
     return true;
+  }
   // An Origin that matches Host is not enough, because an attacker can point their own domain at
   // this member (DNS rebinding). The host must also be verified by TLS, be a known name, or be an
   // IP address.
@@ -203,15 +204,12 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
   }
   // Reject unlisted hosts to prevent DNS rebinding. With TLS, the browser checks the host itself.
   if (!options.allowed_hosts.empty() && !call.host_listed_ && connection_->tls() == nullptr) {
-    return Respond(
-        call,
-        {421,
-         "the host name of the request is not allowed; add it to --host-whitelist, or use TLS\n"});
+    return Respond(call, {421, "host name not allowed; add it to --host-whitelist, or use TLS\n"});
   }
   if (!plain.origin.empty() && !IsOriginAllowed(call)) {
-    const std::string text = "kvd refuses requests from web pages of " +
+    const std::string text = "cross-origin requests from " +
                              plain.origin.substr(0, kAuthorityBytesMax) +
-                             "; to allow them, add that origin to --cors";
+                             " are not allowed; to allow them, add the origin to --cors";
     return Respond(call, {403, R"({"message":)" + QuoteJson(text) + "}\n", "application/json"});
   }
   plain.AddCors(options.allowed_origins);
@@ -253,8 +251,9 @@ void CallSession::Route(HttpCall& call) {
   const bool is_get_or_head =
       call.verb_ == HttpCall::Verb::kGet || call.verb_ == HttpCall::Verb::kHead;
   // As in etcd, "/" answers methods other than GET and HEAD with 404 instead of 405.
-  if (route == routes.end() || (!is_get_or_head && request.path == "/"))
+  if (route == routes.end() || (!is_get_or_head && request.path == "/")) {
     return Respond(call, {404, "404 page not found\n"});
+  }
   if (!is_get_or_head) {
     call.plain_->headers.emplace_back("Allow", "GET, HEAD");
     return Respond(call, {405, "Method Not Allowed\n"});
@@ -300,7 +299,9 @@ void CallSession::OnData(HttpCall& call, std::string_view bytes) {
                             : call.plain_->splitter.Add(bytes, JsonBytesMax(), call.in_);
   if (status.ok() && call.plain_ == nullptr && !call.method_->takes_stream) {
     const size_t messages_begun = call.in_.count() + (call.in_.within_message() ? 1 : 0);
-    if (messages_begun > 1) status = Unimplemented("this method takes one message, not several");
+    if (messages_begun > 1) {
+      status = Unimplemented("expected exactly one request message, got several");
+    }
   }
   if (status.code() == StatusCode::kResourceExhausted) ++loop_->options().counts->too_large;
   if (!status.ok()) return Fail(call, status);
@@ -361,11 +362,11 @@ void CallSession::PassInput(HttpCall& call) {
   if (call.next_ && call.in_.count() > 0) PassMessage(call, std::exchange(call.next_, nullptr));
   if (!call.in_closed_) return;
   if (call.in_.within_message()) {
-    Fail(call, InternalError("the request ends within a message"));
+    Fail(call, InternalError("the request ended in the middle of a message"));
   } else if (call.method_->takes_stream) {
     if (call.next_) loop_->Defer(std::exchange(call.next_, nullptr), std::nullopt);
   } else if (call.in_.count() == 0) {
-    Fail(call, Unimplemented("this method takes one message, not none"));
+    Fail(call, Unimplemented("expected exactly one request message, got none"));
   } else {
     std::string message = call.in_.Take();
     call.request_bytes_ = message.size();
@@ -581,7 +582,7 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   const HttpOptions& options = loop_->options();
   const absl::Duration now = loop_->now();
   if (call.deadline_at_ && now >= *call.deadline_at_) {
-    return MakeStatus(StatusCode::kDeadlineExceeded, "the deadline of the call has passed");
+    return MakeStatus(StatusCode::kDeadlineExceeded, "deadline exceeded");
   }
   if (call.plain_ != nullptr && call.plain_->respond_by && !call.ended_) {
     if (now < *call.plain_->respond_by) return absl::OkStatus();
@@ -590,7 +591,7 @@ absl::Status CallSession::CheckTime(const HttpCall& call) const {
   const bool awaits_request = !call.ended_ && (!call.running_ || call.within_message());
   if (awaits_request && now >= call.last_progress_ + options.idle_call_timeout) {
     return MakeStatus(call.running_ ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded,
-                      "the server received only a part of the request within {}",
+                      "the request was still incomplete after {}",
                       absl::FormatDuration(options.idle_call_timeout));
   }
   // An unread response normally needs no timeout, because the memory budget evicts its client if
@@ -648,8 +649,8 @@ bool CallSession::Shed() {
       code = streams ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded;
     }
     Drop(*heaviest, MakeStatus(code,
-                               "the server has no memory left for clients, and this request holds "
-                               "the most, {} bytes; ask for less at a time",
+                               "the server's client memory limit was reached, and this request "
+                               "uses the most memory ({} bytes); request less data at a time",
                                heaviest->bytes()));
     return true;
   }

@@ -209,8 +209,9 @@ void HttpConnection::Send() {
   }
   sent_bytes_ += total;
   const bool memory_is_tight = loop_->budget()->has_many_responses();
-  if (blocked || sent_bytes_ >= (memory_is_tight ? kLargeBufferBytes : kUncheckedBytes))
+  if (blocked || sent_bytes_ >= (memory_is_tight ? kLargeBufferBytes : kUncheckedBytes)) {
     CheckSocket();
+  }
   Recount();
   const uint32_t events = (WantsInput() ? EPOLLIN : 0U) | (blocked ? EPOLLOUT : 0U);
   if (events != events_) {
@@ -249,7 +250,7 @@ void HttpConnection::Tick() {
   if (tls() != nullptr && stage_ == Stage::kOpen) {
     const absl::Status trusted = socket_.tls()->Recheck(loop_->options().tls->context());
     if (!trusted.ok()) {
-      spdlog::info("closed a connection of client {}: {}", peer_.text, Message(trusted));
+      spdlog::info("closed connection from client {}: {}", peer_.text, Message(trusted));
       return Abort();
     }
   }

@@ -27,7 +27,7 @@ absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max
   constexpr size_t kPartBytes = 16 << 10;
   z_stream stream{};
   if (inflateInit2(&stream, kGzipFormat) != Z_OK) {
-    return ResourceExhausted("no memory to decompress a message");
+    return ResourceExhausted("cannot decompress a message: out of memory");
   }
   const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, inflateEnd);
   stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(compressed.data()));
@@ -84,11 +84,12 @@ std::string_view TextForClients(const absl::Status& status) {
   static std::atomic<uint64_t> errors = 0;
   const uint64_t number = ++errors;
   if (std::has_single_bit(number)) {
-    spdlog::error("disk error {} in requests of clients: {}", number, Message(status));
+    spdlog::error("client request failed with a disk error ({} so far): {}", number,
+                  Message(status));
   }
   // Mention data loss in the text, because a cancelled watch reports no status code.
   return absl::IsDataLoss(status)
-             ? "this member has an error of its disk: the requested data is damaged; see its log"
+             ? "this member has an error of its disk: the requested data is corrupt; see its log"
              : "this member has an error of its disk; see its log";
 }
 
@@ -157,7 +158,7 @@ std::string MessageDeframer::Take() {
 
 absl::Status MessageDeframer::BeginMessage(size_t bytes_max) {
   if (prefix_[0] != 0 && !accepts_gzip_) {
-    return InternalError("a message is compressed, but the request has no grpc-encoding");
+    return InternalError("received a compressed message without a grpc-encoding header");
   }
   for (size_t i = 1; i < kPrefixBytes; ++i) missing_ = missing_ << 8 | prefix_[i];
   if (missing_ > bytes_max) {

@@ -119,15 +119,15 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     } else if (too_long) {
       Reject(431, fmt::format("request line and headers are limited to {} bytes", kHeadBytesMax));
     } else if (begins_line && (part.front() == ' ' || part.front() == '\t')) {
-      Reject(400, "a line must not begin with white space");
+      Reject(400, "a line must not begin with whitespace");
     } else if (ends_line && !lines_.ends_with(kCrlf)) {
-      Reject(400, "a line must end with CR LF");
+      Reject(400, "a line must end with CRLF");
     } else if (ends_line) {
       lines_.erase(0, Put(lines_));
       if (lines_.empty()) lines_.shrink_to_fit();
       // If Beast wants more input even after an empty line, an earlier line was malformed, for
       // example by an unclosed quoted string.
-      if (lines_.ends_with("\r\n\r\n")) Reject(400, "a line is incomplete");
+      if (lines_.ends_with("\r\n\r\n")) Reject(400, "incomplete line");
     }
     return part.size();
   }
@@ -158,7 +158,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
       target.erase(0, url_host_.size());
       if (!target.starts_with('/')) target.insert(target.begin(), '/');
       if (url_host_.empty() || url_host_.starts_with(':') || !IsHostAndPort(url_host_)) {
-        return Reject(400, "the host of the URL is invalid");
+        return Reject(400, "invalid host in the URL");
       }
     }
     if (verb == beast::http::verb::connect) return Reject(400, "CONNECT is not supported");
@@ -166,7 +166,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
       return Reject(400, "the target must be a path that begins with /, or a URL");
     }
     if (!IsUriText(target, ":@/?")) {
-      return Reject(400, "the target has a character that must be percent-encoded");
+      return Reject(400, "the target contains a character that must be percent-encoded");
     }
     listener_->OnRequestLine(StdView(method), target);
   }
@@ -175,12 +175,14 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
     if (in_body_) return;  // Trailers are ignored.
     std::string_view value = StdView(sent_value);
     if (field == beast::http::field::host) {
-      if (has_host_) Reject(400, "the header Host must appear only once");
+      if (has_host_) Reject(400, "duplicate Host header");
       has_host_ = true;
-      if (!IsHostAndPort(value)) Reject(400, "the header Host must be HOST or HOST:PORT");
+      if (!IsHostAndPort(value)) Reject(400, "the Host header must be HOST or HOST:PORT");
       if (!url_host_.empty()) value = url_host_;
     } else if (field == beast::http::field::content_length) {
-      if (!std::ranges::all_of(value, IsDigit)) Reject(400, "Content-Length must be one number");
+      if (!std::ranges::all_of(value, IsDigit)) {
+        Reject(400, "Content-Length must be a single number");
+      }
     } else if (field == beast::http::field::transfer_encoding) {
       CheckTransferEncoding(absl::AsciiStrToLower(std::string(value)));
     } else if (field == beast::http::field::expect) {
@@ -193,13 +195,13 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
   // Allows only "chunked" (RFC 9112, sections 6.1 and 6.3). Beast itself rejects a repeated
   // "chunked", and "chunked" together with Content-Length.
   void CheckTransferEncoding(std::string_view value) {
-    if (!head_.is_http11) return Reject(400, "HTTP/1.0 has no Transfer-Encoding");
+    if (!head_.is_http11) return Reject(400, "Transfer-Encoding is not allowed in HTTP/1.0");
     // A list such as "gzip, chunked" is valid but unsupported (501). Anything else gets 400.
     if (value != "chunked") Reject(chunked() ? 501 : 400, "Transfer-Encoding must be \"chunked\"");
   }
 
   void on_header_impl(Error&) override {
-    if (!has_host_ && head_.is_http11) Reject(400, "HTTP/1.1 requires the header Host");
+    if (!has_host_ && head_.is_http11) Reject(400, "missing required Host header");
     if (error_code_ != 0) return;
     if (!has_host_ && !url_host_.empty()) listener_->OnRequestHeader("host", url_host_);
     in_body_ = true;
@@ -212,7 +214,7 @@ class BeastParser final : public Http1Parser, private beast::http::basic_parser<
 
   void on_chunk_header_impl(uint64_t size, Text extensions, Error&) override {
     if (std::ranges::any_of(StdView(extensions), IsControl)) {
-      Reject(400, "a chunk extension has a control character");
+      Reject(400, "control character in a chunk extension");
     }
     data_left_ = size;
   }

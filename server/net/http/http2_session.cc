@@ -14,7 +14,7 @@ constexpr size_t kQueuedFramesMax = 10'000;
 constexpr size_t kTightOutputBytes = 66 << 10;  // Room for four 16 KiB frames with their headers.
 constexpr absl::Duration kFloodCloseTimeout = absl::Seconds(1);
 constexpr std::string_view kOutOfMemoryReason =
-    "the server has no memory left for clients, and this connection holds the most";
+    "the server's client memory limit was reached, and this connection uses the most memory";
 
 }  // namespace
 
@@ -59,8 +59,9 @@ void Http2Session::Drain() {
 void Http2Session::OnFlood(std::string_view reason) {
   // Shed also calls RejectFlood, when memory runs out. HttpConnection has already reported that
   // case, so report only real floods.
-  if (reason != kOutOfMemoryReason)
+  if (reason != kOutOfMemoryReason) {
     connection_->ReportRejection("pings, resets and similar frames");
+  }
   draining_ = true;
   connection_->CloseAt(loop_->now() + kFloodCloseTimeout);
   OnClose();

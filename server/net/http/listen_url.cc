@@ -54,11 +54,11 @@ bool IsAbsent(int error) { return error == EAFNOSUPPORT || error == EADDRNOTAVAI
 absl::Status CannotListen(const Url& url, int error) {
   const char* hint = "";
   if (error == EADDRINUSE) {
-    hint = "; another process has this port: stop it, or choose another port";
+    hint = "; stop the process that is using this port, or choose another port";
   } else if (error == EADDRNOTAVAIL) {
-    hint = "; this machine has no such address";
+    hint = "; no network interface on this host has that address";
   } else if (error == EACCES && !url.is_unix()) {
-    hint = "; ports below 1024 need privileges";
+    hint = "; ports below 1024 require root or CAP_NET_BIND_SERVICE";
   }
   return Unavailable("cannot listen on {}: {}{}", url.Text(), std::strerror(error), hint);
 }
@@ -76,8 +76,8 @@ absl::StatusOr<Listeners> OpenUnixSocket(const Url& url) {
                           connect(probe.get(), address, sizeof path) != 0 && errno == ECONNREFUSED;
     if (!is_stale) {
       return Unavailable(
-          "cannot listen on {}: the file exists, and another process uses it or it is no socket; "
-          "stop that process, or choose another path",
+          "cannot listen on {}: the file exists and is either in use by another process or not a "
+          "socket; stop that process, or choose another path",
           url.Text());
     }
     unlink(path.sun_path);
@@ -109,8 +109,8 @@ absl::StatusOr<Url> ParseListenUrl(std::string_view text) {
   absl::StatusOr<Url> url = ParseUrlOrSocket(text, 0);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
   return InvalidArgument(
-      "cannot listen on {}: a URL to listen on is http://HOST:PORT, https://HOST:PORT or "
-      "unix:///PATH, for example http://127.0.0.1:2379",
+      "cannot listen on {}: expected http://HOST:PORT, https://HOST:PORT or unix:///PATH, for "
+      "example http://127.0.0.1:2379",
       text);
 }
 
@@ -130,7 +130,7 @@ absl::StatusOr<Listeners> OpenListeners(const Url& url) {
   const char* host = is_wildcard ? nullptr : url.host.c_str();
   const char* service = is_wildcard ? "0" : nullptr;
   if (const int error = getaddrinfo(host, service, &hints, &found); error != 0) {
-    return InvalidArgument("cannot listen on {}: the host name cannot be resolved: {}", url.Text(),
+    return InvalidArgument("cannot listen on {}: cannot resolve the host name: {}", url.Text(),
                            gai_strerror(error));
   }
   const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);

@@ -79,7 +79,7 @@ void HttpLoop::Listen(Descriptor listener, std::function<void(Descriptor)> on_ac
   auto accept = [this, on_accept = std::move(on_accept)](absl::StatusOr<Descriptor> socket) {
     if (!socket.ok()) return ReportShortage(Message(socket.status()));
     const int open = open_connections;
-    if (open >= open_max_) ReportShortage(fmt::format("{} are open", open));
+    if (open >= open_max_) ReportShortage(fmt::format("{} connections are open", open));
     on_accept(*std::move(socket));
   };
   event_loop_->Post([this, listener = std::move(listener), accept = std::move(accept)]() mutable {
@@ -120,8 +120,9 @@ void HttpLoop::MakeRoom() {
   std::function<bool(const HttpConnection&)> is_evictable = [](const HttpConnection& connection) {
     return connection.memory()->anonymous();
   };
-  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousConnectionsDivisor))
+  if (std::cmp_less_equal(count_open(is_evictable), open / kAnonymousConnectionsDivisor)) {
     is_evictable = &HttpConnection::idle;
+  }
   if (count_open(is_evictable) < count) is_evictable = [](const HttpConnection&) { return true; };
   // Close the oldest connections of the clients with the most connections. A client's idle and
   // active connections are ranked separately, so that a flood of one kind can't evict the other.
@@ -175,8 +176,8 @@ void HttpLoop::ReportShortage(std::string_view what) {
   shortages.fetch_add(1, std::memory_order_relaxed);
   if (!shortage_log_.Allow(now())) return;
   spdlog::warn(
-      "too many connections on {}: {}; closing unauthenticated and idle ones to make room; raise "
-      "the limit of open files (ulimit -n, or LimitNOFILE in a systemd unit)",
+      "too many connections on {}: {}; closing unauthenticated and idle connections to make room; "
+      "raise the open file limit (ulimit -n, or LimitNOFILE in a systemd unit)",
       fmt::join(options_.listen_urls, ","), what);
 }
 
@@ -256,8 +257,9 @@ void HttpLoop::Tick() {
   }
   next_to_tick_ = 0;
   budget_->Review();
-  if (!connections_.empty())
+  if (!connections_.empty()) {
     TickAfter(stage_ == Stage::kServing ? tick_interval_ : kStoppingTickInterval);
+  }
 }
 
 }  // namespace kv::api

@@ -17,7 +17,7 @@ HttpServer::~HttpServer() { Stop(absl::ZeroDuration()); }
 absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, RpcMethods methods,
                                HttpRoutes routes) {
   if (options.listen_urls.empty()) {
-    return InvalidArgument("no URL to serve clients on; set --listen-client-urls");
+    return InvalidArgument("no client URL to listen on; set --listen-client-urls");
   }
   std::vector<std::pair<Descriptor, std::function<void(Descriptor)>>> listeners;
   std::vector<std::string> urls = options.listen_urls;
@@ -31,7 +31,8 @@ absl::Status HttpServer::Start(Runtime* runtime, const HttpOptions& options, Rpc
     ASSIGN_OR_RETURN(const Url url, ParseListenUrl(text));
     const bool https = url.has_tls();
     if (https && options.tls == nullptr) {
-      return InvalidArgument("cannot listen on {}: there is no certificate; set --cert-file", text);
+      return InvalidArgument(
+          "cannot listen on {}: no TLS certificate is configured; set --cert-file", text);
     }
     // An address may be listed with both http:// and https://. Port 0 is the exception, because it
     // picks a different port each time.
@@ -79,8 +80,9 @@ std::function<void(Descriptor)> HttpServer::Acceptor(bool with_tls, bool plainte
     if (!with_tls) return NextLoop().AddConnection({std::move(socket)}, serves);
     handshaker_->Accept(std::move(socket), plaintext_ok,
                         [this, serves](absl::StatusOr<tls::Established> connection) {
-                          if (connection.ok())
+                          if (connection.ok()) {
                             NextLoop().AddConnection(*std::move(connection), serves);
+                          }
                         });
   };
 }

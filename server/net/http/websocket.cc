@@ -116,21 +116,26 @@ void Parser::ReadHeader() {
   is_final_ = (first & kFinalBit) != 0;
   const bool is_control = opcode_ >= Opcode::kClose;
   if ((second & kMaskBit) == 0) return Close(kProtocolError, "a client must mask its frames");
-  if ((first & kReservedBits) != 0 || opcode_ > (is_control ? Opcode::kPong : Opcode::kBinary))
+  if ((first & kReservedBits) != 0 || opcode_ > (is_control ? Opcode::kPong : Opcode::kBinary)) {
     return Close(kProtocolError, "the frame has a reserved bit or opcode");
-  if (is_control && (!is_final_ || length > kShortLengthMax))
+  }
+  if (is_control && (!is_final_ || length > kShortLengthMax)) {
     return Close(kProtocolError, "a control frame must be one fragment of at most 125 bytes");
+  }
   // A data frame must be a continuation frame exactly when a message is in progress.
-  if (!is_control && message_type_.has_value() != (opcode_ == Opcode::kContinuation))
-    return Close(kProtocolError, "only the first fragment of a message must have its type");
+  if (!is_control && message_type_.has_value() != (opcode_ == Opcode::kContinuation)) {
+    return Close(kProtocolError, "unexpected or missing continuation frame");
+  }
   size_t length_bytes = 0;
   if (length > kShortLengthMax) length_bytes = length == 126 ? 2 : 8;
   if (header_.size() < 2 + length_bytes + kMaskBytes) return;
   payload_left_ = length_bytes == 0 ? length : FromBigEndian(header_.substr(2, length_bytes));
   mask_offset_ = 0;
   if (!is_control) {
-    if (payload_left_ > message_bytes_max_ - message_bytes_)
-      return Close(kMessageTooBig, fmt::format("a message may have {} bytes", message_bytes_max_));
+    if (payload_left_ > message_bytes_max_ - message_bytes_) {
+      return Close(kMessageTooBig,
+                   fmt::format("message exceeds the limit of {} bytes", message_bytes_max_));
+    }
     message_bytes_ += payload_left_;
     message_type_ = message_type_.value_or(opcode_);
   }
@@ -162,8 +167,9 @@ void Parser::EndFrame() {
   if (opcode_ == Opcode::kClose) {
     if (control.empty()) return Close(kNormalClosure, "");
     const uint64_t code = FromBigEndian(control.substr(0, 2));
-    if (!IsValidCloseCode(code))
+    if (!IsValidCloseCode(code)) {
       return Close(kProtocolError, "the close frame has an invalid code");
+    }
     if (Utf8Bytes(control.substr(2)) < control.size() - 2) return Close(kInvalidPayload, kNotUtf8);
     return Close(static_cast<uint16_t>(code), "");
   }

@@ -26,7 +26,9 @@ absl::StatusOr<std::string> CipherList(const std::vector<std::string>& suites) {
     const std::string name = OPENSSL_cipher_name(standard.c_str());
     if (name == "(NONE)") {
       return InvalidArgument(
-          "--cipher-suites: {} is unknown; \"openssl ciphers -stdname\" lists the names", suite);
+          "--cipher-suites: unknown cipher suite {}; run \"openssl ciphers -stdname\" to list the "
+          "valid names",
+          suite);
     }
     // Skip TLS 1.3 suites (named "TLS_..."), which are not configurable.
     if (!name.starts_with("TLS_")) list += name + ":";
@@ -141,8 +143,9 @@ bool Context::MayShareCaWith(const Context& other) const {
   const auto is_root = [](const Owned<X509>& ca) { return X509_self_signed(ca.get(), 0) == 1; };
   for (const Owned<X509>& own : authorities_) {
     for (const Owned<X509>& theirs : other.authorities_) {
-      if (EVP_PKEY_eq(X509_get0_pubkey(own.get()), X509_get0_pubkey(theirs.get())) == 1)
+      if (EVP_PKEY_eq(X509_get0_pubkey(own.get()), X509_get0_pubkey(theirs.get())) == 1) {
         return true;
+      }
       // If one CA is a root and the other an intermediate, assume that they are related, because
       // the files may omit the certificates between them.
       if (is_root(own) != is_root(theirs)) return true;

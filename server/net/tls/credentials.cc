@@ -55,8 +55,9 @@ void Credentials::Reload() {
   const std::shared_ptr<const Context> current = context();
   if (current == nullptr) return;
   // Ignore a failed renewal. UpdateWarnings reports the certificate once it has expired.
-  if (current->certificates_expire() < absl::Now() + kRenewalLeadTime)
+  if (current->certificates_expire() < absl::Now() + kRenewalLeadTime) {
     RenewSelfSigned().IgnoreError();
+  }
   const absl::StatusOr<Files> before = std::exchange(last_read_, Read());
   // Use changed files once two consecutive reads agree. UpdateWarnings reports any error.
   if (last_read_ == before && last_read_ != last_tried_) Use(last_read_).IgnoreError();
@@ -112,7 +113,7 @@ absl::Status Credentials::Use(const absl::StatusOr<Files>& files) {
                           Date((*made)->certificates_expire()));
   }
   for (const SecretKey& key : (*made)->keys()) details += " key-id=" + key.id;
-  spdlog::info("loaded the TLS files of the {} port:{}", options_.port, details);
+  spdlog::info("loaded the TLS files for the {} port:{}", options_.port, details);
   return absl::OkStatus();
 }
 
@@ -122,22 +123,24 @@ std::vector<std::string> Credentials::FindWarnings() const {
   const absl::Time now = absl::Now();
   std::vector<std::string> found;
   if (!last_use_status_.ok()) {
-    found.push_back(fmt::format("the {} port keeps its previous TLS files: {}", options_.port,
-                                Message(last_use_status_)));
+    found.push_back(
+        fmt::format("cannot reload the {} port's TLS files, still using the previous ones: {}",
+                    options_.port, Message(last_use_status_)));
   }
   if (current->certificates_expire() < now) {
-    found.push_back(fmt::format("certificate expired: that of the {} port ended at {}; replace it",
-                                options_.port, Date(current->certificates_expire())));
+    found.push_back(
+        fmt::format("certificate expired: the {} port's certificate was valid until {}; replace it",
+                    options_.port, Date(current->certificates_expire())));
   }
   if (current->revocation_lists_expire() < now) {
-    found.push_back(fmt::format("the revocation list {} expired at {}; kvd still uses it",
+    found.push_back(fmt::format("the revocation list {} expired at {}, but is still enforced",
                                 settings.crl_file, Date(current->revocation_lists_expire())));
   }
   for (const std::string& path :
        {settings.key_file, settings.client_key_file, settings.secret_file}) {
     struct stat info{};
     if (path.empty() || stat(path.c_str(), &info) != 0 || (info.st_mode & S_IROTH) == 0) continue;
-    found.push_back(fmt::format("every user may read the key in {0}; run: chmod o-r {0}", path));
+    found.push_back(fmt::format("the key file {0} is world-readable; run: chmod o-r {0}", path));
   }
   X509* const certificate = current->certificate();
   if (certificate == nullptr) return found;

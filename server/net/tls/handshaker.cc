@@ -47,10 +47,10 @@ void Remove(std::map<uint64_t, std::set<uint64_t>>& by_address, uint64_t address
 // because recv() can't report a closed connection while the ClientHello is still unread.
 absl::Status CheckWaiting(int socket, size_t unread) {
   pollfd closed{.fd = socket, .events = POLLRDHUP, .revents = 0};
-  if (poll(&closed, 1, 0) > 0) return absl::UnavailableError("it has closed the connection");
+  if (poll(&closed, 1, 0) > 0) return absl::UnavailableError("connection closed by the remote end");
   if (unread <= Handshaker::kWaitingBytesMax) return absl::OkStatus();
   return absl::ResourceExhaustedError(
-      "its first message is too large to wait for other handshakes");
+      "its ClientHello is too large to queue behind other handshakes");
 }
 
 }  // namespace
@@ -132,7 +132,7 @@ void Handshaker::MakeRoom() {
   const auto without_slot =
       std::ranges::find_if(numbers, [this](uint64_t each) { return !open_.at(each)->slot_since; });
   Evict(without_slot != numbers.end() ? *without_slot : *numbers.begin(),
-        ResourceExhausted("{} handshakes are open, and its address has begun the most",
+        ResourceExhausted("too many pending handshakes (limit {}), and this address has the most",
                           options_.open_max));
 }
 
@@ -174,14 +174,14 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   std::array<char, 16 << 10> buffer;
   const ssize_t got = recv(socket.get(), buffer.data(), buffer.size(), MSG_PEEK);
   if (got == 0 || (got < 0 && errno != EAGAIN)) {
-    return absl::UnavailableError("it has closed the connection");
+    return absl::UnavailableError("connection closed by the remote end");
   }
   std::string_view received(buffer.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
   if (stream == nullptr) {
     if (!handshake.is_outgoing() && received.empty()) return false;
     handshake.has_sent = true;
     std::shared_ptr<const Context> context = credentials_->context();
-    if (context == nullptr) return absl::UnavailableError("this process has no TLS keys yet");
+    if (context == nullptr) return absl::UnavailableError("TLS keys are not loaded yet");
     if (!handshake.is_outgoing() && received.front() != kHandshakeRecord) {
       // A permitted plaintext connection needs no handshake, so it is complete at once.
       if (handshake.plaintext_ok && !credentials_->tls_required()) return true;
@@ -214,7 +214,7 @@ absl::StatusOr<bool> Handshaker::Advance(Handshake& handshake) {
   if (sent > 0) unsent.erase(0, static_cast<size_t>(sent));
   RETURN_IF_ERROR(status);
   if (handshake.received <= kReceivedBytesMax) return stream->established() && unsent.empty();
-  return ResourceExhausted("it has sent more than {} bytes", kReceivedBytesMax);
+  return ResourceExhausted("the handshake exceeds {} bytes", kReceivedBytesMax);
 }
 
 void Handshaker::AskForSlot(Handshake& handshake) {

@@ -105,12 +105,13 @@ struct Stream::Callbacks {
     const std::string_view identity(reinterpret_cast<const char*>(bytes), size);
     const SecretKey* key = self.context_->FindKey(identity.substr(0, identity.find(' ')));
     if (key == nullptr) {
-      self.rejection_ = "its key is not in the peer secret of this member";
+      self.rejection_ = "its key is not in this member's peer secret";
       return 1;
     }
     // Reject a client with our own data directory UUID, to prevent reflection attacks.
     if (identity == key->id + " " + self.options_.disk) {
-      self.rejection_ = "the caller is this member itself, or runs on a copy of its disk";
+      self.rejection_ =
+          "the connection comes from this member itself, or from a copy of its data directory";
       return 0;
     }
     self.key_id_ = key->id;
@@ -181,8 +182,9 @@ absl::Status Stream::Handshake(std::string_view& received) {
   ERR_clear_error();
   const int result = SSL_do_handshake(ssl_.get());
   received = std::exchange(input_, {});
-  if (result == 1 || SSL_get_error(ssl_.get(), result) == SSL_ERROR_WANT_READ)
+  if (result == 1 || SSL_get_error(ssl_.get(), result) == SSL_ERROR_WANT_READ) {
     return absl::OkStatus();
+  }
   return absl::UnauthenticatedError(DescribeFailure());
 }
 
@@ -208,13 +210,13 @@ std::string Stream::DescribeFailure() const {
   std::string reason = TakeError();
   if (code == SSL_R_CERTIFICATE_VERIFY_FAILED) return fault_.Describe("its certificate");
   if (!rejection_.empty()) return std::string(rejection_);
-  if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) return "it has sent no certificate";
+  if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) return "it did not provide a certificate";
   if (code == SSL_R_WRONG_VERSION_NUMBER) return "it does not use TLS";
   const bool alert = code >= SSL_AD_REASON_OFFSET && code <= SSL_AD_REASON_OFFSET + UINT8_MAX;
   if (context_->certificate() == nullptr) {
-    return fmt::format("it does not have the peer secret of this member ({})", reason);
+    return fmt::format("it does not have this member's peer secret ({})", reason);
   }
-  return alert ? fmt::format("it has refused the connection ({})", reason) : reason;
+  return alert ? fmt::format("it rejected the connection ({})", reason) : reason;
 }
 
 bool Stream::established() const { return SSL_is_init_finished(ssl_.get()) == 1; }
@@ -271,7 +273,7 @@ absl::Status Stream::Recheck(const std::shared_ptr<const Context>& newest) {
   const bool by_key = SSL_session_reused(ssl_.get()) == 1;
   if (by_key && newest->FindKey(key_id_) == nullptr) {
     return MakeStatus(absl::StatusCode::kUnauthenticated,
-                      "its key {} was dropped from the peer secret", key_id_);
+                      "its key {} was removed from the peer secret", key_id_);
   }
   // Repeat the costly verification only if the verified chain is no longer trusted or a certificate
   // was revoked. It may still succeed with another chain, for example through a CA that was renewed

@@ -26,7 +26,7 @@ def test_a_crowd_waits_for_its_tls_handshakes(tls, new_cluster, stack):
     for client in crowd:
         assert client.recv(1) == hello[:1], "the member has not answered with a handshake record"
         client.close()  # This frees a place.
-    assert "handshakes are open" not in member.log()
+    assert "too many pending handshakes" not in member.log()
 
 
 def test_a_crowd_waits_for_its_logins(new_cluster, stack):

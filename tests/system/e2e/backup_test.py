@@ -175,11 +175,11 @@ def test_a_damaged_or_foreign_file_is_refused(new_cluster):
     flipped = bytearray(bytes_)
     flipped[len(bytes_) // 2] ^= 4
     bad = {
-        "flipped": (bytes(flipped), "is damaged: its SHA-256 is"),
-        "cut": (bytes_[: len(bytes_) - 100], "is impossible for a backup"),
-        "block": (bytes_[: len(bytes_) - 512], "is damaged"),
+        "flipped": (bytes(flipped), "is corrupt: its SHA-256 is"),
+        "cut": (bytes_[: len(bytes_) - 100], "not a valid backup size"),
+        "block": (bytes_[: len(bytes_) - 512], "is corrupt"),
         "empty": (b"", "it is empty"),
-        "foreign": (os.urandom(8192 + 32), "is not a backup of kvd"),
+        "foreign": (os.urandom(8192 + 32), "not a kvd or etcd backup"),
     }
     for name, (content_, words) in bad.items():
         path = cluster.folder / name

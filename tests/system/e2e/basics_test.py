@@ -58,7 +58,7 @@ def test_a_unix_socket(new_cluster):
         text=True,
     )
     assert second.returncode == 1
-    assert "another process uses it" in second.stderr
+    assert "in use by another process" in second.stderr
 
 
 @pytest.mark.core

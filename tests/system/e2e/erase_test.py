@@ -156,7 +156,7 @@ def test_it_fails_before_it_takes_the_room_for_writes(new_cluster):
     flush(member)
     delete_and_compact(client)
     resize("36m")
-    assert "no room to rewrite" in cluster.kvctl("erase", check=False).stderr
+    assert "not enough disk space to rewrite" in cluster.kvctl("erase", check=False).stderr
     assert files_with(markers, disk)
     resize("1g")
     cluster.kvctl("erase")

@@ -11,7 +11,7 @@ import pytest
 from kvdtest.backups import single
 from kvdtest.json_client import JsonClient, b64, next_result
 
-DAMAGED = "this member has an error of its disk: the requested data is damaged; see its log"
+DAMAGED = "this member has an error of its disk: the requested data is corrupt; see its log"
 DATA_LOSS, PARTIAL = 15, 7
 
 

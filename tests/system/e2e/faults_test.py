@@ -107,9 +107,9 @@ def test_a_disk_that_cannot_be_read_fails_requests_but_clients_see_no_paths(new_
     for command in (["get", "k10"], ["get", "k", "--prefix"], ["get", "k10", "--stream"], ["get", "k10", "--rev=12"]):
         result = cluster.kvctl(*command, check=False, timeout="2s")
         assert result.returncode != 0, command
-        assert re.search("data (of this member )?is damaged", result.stderr + result.stdout)
+        assert re.search("is (corrupt|damaged)", result.stderr + result.stdout)
         assert str(member.data_dir) not in result.stderr + result.stdout
-    assert re.search("disk error 1 in requests of clients: .*Input/output error", member.log())
+    assert re.search("client request failed with a disk error.*: .*Input/output error", member.log())
     assert member.process.poll() is None
     # The member cannot apply a write that needs the value.
     put = cluster.kvctl("put", "k19", "--ignore-value", check=False, timeout="2s")

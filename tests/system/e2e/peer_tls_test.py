@@ -131,10 +131,10 @@ def test_a_new_member_refuses_strangers_from_the_start(peers):
     for pair in None, peers.ca.issue("stranger"):
         assert answer_of(member, unverifying(peers.ca.context(pair))) == b""
     handshake(member, secrets.token_hex(32))
-    member.await_log("its key is not in the peer secret")
+    member.await_log("its key is not in this member's peer secret")
     own = re.search(rb"[0-9a-f]{32}", (member.data_dir / "identity").read_bytes()).group().decode()
     assert handshake(member, peers.key, disk=own).returncode != 0
-    member.await_log("the caller is this member itself")
+    member.await_log("comes from this member itself")
     accepted = handshake(member, peers.key).stdout
     assert b"Reused, TLSv1.3, Cipher is TLS_AES_128_GCM_SHA256" in accepted
     assert re.search(b"Temp Key|Negotiated TLS1.3 group", accepted)  # ECDHE

@@ -129,7 +129,7 @@ def test_wrong_declarations_stop_the_start(folder):
 @pytest.mark.parametrize("form", ["kvd", "etcd"])
 def test_a_backup_in_the_format_of_etcd_warns_that_it_lacks_the_quotas(new_cluster, folder, form):
     cluster = new_cluster(1, [f"--snapshot-format={form}"]).start()
-    warning = "lacks the quotas"
+    warning = "does not include prefix quotas"
     assert warning not in cluster.kvctl("snapshot", "save", f"{folder}/without").stderr
     cluster.kvctl("quota", "set", "/a/", "--keys=1")
     assert (warning in cluster.kvctl("snapshot", "save", f"{folder}/with").stderr) == (form == "etcd")

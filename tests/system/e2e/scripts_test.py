@@ -129,7 +129,7 @@ def test_a_packed_backup_is_named(backups):
     for name in "gzip", "xz", "bzip2", "zip", "tar":
         for command in "status", "restore":
             done = run(alias("etcdutl"), "snapshot", command, f"a.{name}", cwd=backups)
-            assert done.returncode == 1 and f"is packed with {name}; unpack it" in done.stderr
+            assert done.returncode == 1 and f"is in {name} format; extract" in done.stderr
 
 
 def test_status_finds_a_wrong_checksum(backups):

@@ -90,7 +90,7 @@ def test_only_valid_client_certificates_are_accepted(node):
         "--client-cert-allowed-hostname=app.example,127.0.0.1",
     )
     cases = (
-        (None, "it has sent no certificate", "requires a client certificate; set --cert and --key"),
+        (None, "did not provide a certificate", "requires a client certificate; set --cert and --key"),
         (node.ca.issue("old", dates=PAST), "certificate has expired", "in --cert has expired"),
         (node.ca.issue("early", dates=FUTURE), "certificate is not yet valid", "in --cert is not yet valid"),
         (revoked, "certificate was revoked", "in --cert was revoked"),
@@ -164,7 +164,7 @@ def test_files_are_replaced_while_a_thousand_streams_are_open(node, stack):
     text = newer.cert.read_text()
     for content, warning in ((text + text[:300], "is not a complete list"), (text, "does not match")):
         node.server.cert.write_text(content)
-        node.member.await_log(f"keeps its previous TLS files: .*{warning}")
+        node.member.await_log(f"still using the previous ones: .*{warning}")
         assert node.name_of_server() == "server"
     other = Authority(node.cluster.folder / "other")
     shutil.copy(newer.key, node.server.key)
@@ -190,7 +190,7 @@ def test_revoking_a_certificate_ends_its_connections_also_if_the_list_has_expire
     )
     assert thief.call(*PUT)
     shutil.copy(node.ca.revoke(stolen, dates=PAST), node.ca.folder / "der")
-    node.member.await_log("closed a connection of client 127.0.0.1: its certificate was revoked")
+    node.member.await_log("closed connection from client 127.0.0.1: its certificate was revoked")
     node.member.await_log("the revocation list .* expired at 2021")
     with pytest.raises(OSError):
         thief.call(*PUT)
@@ -209,7 +209,7 @@ def test_removing_a_ca_ends_its_connections_but_renewing_it_does_not(node, stack
     )
     assert dropped.call(*PUT)
     node.ca.openssl("x509", "-in", node.ca.cert, "-key", node.ca.own.key, "-days", "90", "-out", trusted)
-    node.member.await_log("closed a connection of client 127.0.0.1: its certificate is not signed by a trusted")
+    node.member.await_log("closed connection from client 127.0.0.1: its certificate is not signed by a trusted")
     with pytest.raises(OSError):
         dropped.call(*PUT)
     assert kept.call(*PUT)
@@ -251,10 +251,10 @@ def test_expiry_stops_new_connections_but_only_revocation_closes_open_ones(node,
 
     # The member checks all connections against the new list, including those that it must keep.
     shutil.copy(node.ca.revoke(app), revoked)
-    node.member.await_log("closed a connection of client 127.0.0.1", 2)
+    node.member.await_log("closed connection from client 127.0.0.1", 2)
     assert connections[1].call(*PUT)
     assert watch.read_answer().events[0].kv.value == b"v"
-    node.member.await_log("closed a connection of client 127.0.0.1: its certificate was revoked")
+    node.member.await_log("closed connection from client 127.0.0.1: its certificate was revoked")
     for connection in connections[0], connections[2]:
         with pytest.raises(OSError):
             connection.call(*PUT)
@@ -459,7 +459,7 @@ def test_a_doubtful_certificate_is_reported(node):
     node.start()
     assert "certificate of the server is not valid" in node.put().stderr
     status = node.cluster.status("--insecure-skip-tls-verify").stderr
-    for warning in "is not valid for 127.0.0.1", "certificate expired", "every user may read":
+    for warning in "is not valid for 127.0.0.1", "certificate expired", "is world-readable":
         assert warning in node.member.log()
         assert warning in status
 
@@ -469,7 +469,7 @@ def test_invalid_files_end_the_start_before_the_disk_changes(node):
         (f"--key-file={node.client.key}", "does not match the first certificate"),
         ("--cert-file=/dev/zero", "it is not a regular file"),
         (f"--trusted-ca-file={node.client.key}", "not a complete list of certificates"),
-        ("--cipher-suites=ROT13", "ROT13 is unknown"),
+        ("--cipher-suites=ROT13", "unknown cipher suite ROT13"),
     ):
         node.member.start(f"--cert-file={node.server.cert}", f"--key-file={node.server.key}", flag)
         assert node.member.await_exit() == 1

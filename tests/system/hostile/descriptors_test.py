@@ -43,7 +43,7 @@ def test_idle_connections_do_not_take_the_descriptors_of_the_store():
                     if port == member.client_port:  # New clients are served, too.
                         siege.cluster.kvctl("snapshot", "save", str(member.folder / "backup"))
         if siege.cluster.client_scheme == "https":  # The connections never got past the handshake.
-            assert "handshakes are open" in member.log()
+            assert "too many pending handshakes" in member.log()
             return
         status, checks = readiness(member)
         assert status == 200 and "[ ]connections: too many" in checks

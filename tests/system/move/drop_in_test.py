@@ -280,7 +280,7 @@ def test_a_restore_that_is_copied_over_a_member_is_not_ignored(recorded, member,
     run("cp", "-a", "restored/.", member.data_dir, cwd=member.folder)
     member.start()
     assert member.await_exit() == 2
-    shutil.rmtree(re.search(r"To keep the member, move (\S+/restore) away", member.log())[1])
+    shutil.rmtree(re.search(r"To keep the member, move (\S+/restore) aside", member.log())[1])
     (member.folder / "log").write_text("")
     assert started(member).revision() == 2
 

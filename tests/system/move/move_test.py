@@ -360,7 +360,7 @@ def test_a_disk_without_room(folder):
         "--data-dir",
         small / "a/b",
     )
-    assert re.search("needs about 1 MiB, but the disk of .* has only 0 MiB free", done.stderr)
+    assert re.search("needs about 1 MiB, but only 0 MiB of disk space is free", done.stderr)
     assert done.stdout == ""
 
 
@@ -369,7 +369,7 @@ def test_commands_for_the_other_format_say_so(folder):
     assert "is a file of etcd" in snapshot("convert", backup(folder), "--to=etcd", out, check=False).stderr
     out.write_text("precious")
     assert "exists already" in snapshot("convert", out, "--to=etcd", out, check=False).stderr
-    assert "is not a backup" in snapshot("convert", out, "--to=etcd", folder / "x", check=False).stderr
+    assert "not a kvd or etcd backup" in snapshot("convert", out, "--to=etcd", folder / "x", check=False).stderr
     assert list(folder.glob("x*")) == []
     assert "add --follow" in snapshot("restore", "https://etcd:2379", check=False).stderr
 

@@ -220,7 +220,7 @@ TEST_CASE("a first start that a backup cannot carry says why and changes nothing
     }
     FaultDisk rotten(image);
     Lone lone(rotten, 3);
-    CHECK(Describe(lone.started()).find("is damaged") != std::string::npos);
+    CHECK(Describe(lone.started()).find("is corrupt") != std::string::npos);
     CHECK(lone.node().identity().state == cluster::State::kBlank);
   }
   SECTION("after an interrupted attempt") {

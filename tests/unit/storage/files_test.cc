@@ -102,7 +102,7 @@ TEST_CASE("a record without the magic is refused, although it names format 1") {
   PutU32(bytes, Crc32c(bytes));
   const auto refused = DecodeRecord(bytes, "identity", "/data/identity");
   REQUIRE(refused.status().code() == absl::StatusCode::kFailedPrecondition);
-  CHECK(Says(refused.status(), "/data/identity is not a file of kvd"));
+  CHECK(Says(refused.status(), "/data/identity is not a kvd file"));
 }
 
 TEST_CASE("a record of another kind is refused with both kinds") {
@@ -173,7 +173,7 @@ TEST_CASE("a file above the limit is not read") {
   CHECK(ReadFile(disk.env(), "/d/f", 11).value() == std::string(11, 'x'));
   const auto refused = ReadFile(disk.env(), "/d/f", 10);
   REQUIRE_FALSE(refused.ok());
-  CHECK(Says(refused.status(), "the limit is 10"));
+  CHECK(Says(refused.status(), "the limit of 10"));
 }
 
 TEST_CASE("a reader past the end is not ok() and returns zeros") {

@@ -299,7 +299,7 @@ TEST_CASE("the error for a damaged log names the entry and the damage") {
   CHECK(Says(LoadAfter([](WriteSet& writes) {
                writes.Put(EntryKey(3), EntryValue(*MakeEntry(2, 2, EntryKind::kCommand, "e2")));
              }),
-             "checksum of entry 3"));
+             "checksum mismatch in entry 3"));
   CHECK(Says(LoadAfter([](WriteSet& writes) {
                writes.Put(EntryKey(4), EntryValue(*MakeEntry(4, 1, EntryKind::kCommand, "e4")));
              }),

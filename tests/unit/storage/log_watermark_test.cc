@@ -276,7 +276,7 @@ TEST_CASE("a floor with one damaged slot uses the other, with two it is refused"
   FaultDisk both(image);
   const auto refused = LogWatermark::Open(both.env(), "/log/FLOOR", kOwner, contents);
   REQUIRE(refused.status().code() == absl::StatusCode::kDataLoss);
-  CHECK(Says(refused.status(), "/log/FLOOR is damaged"));
+  CHECK(Says(refused.status(), "/log/FLOOR is corrupt"));
 }
 
 }  // namespace

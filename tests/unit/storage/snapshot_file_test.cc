@@ -107,7 +107,7 @@ TEST_CASE("a backup with any changed byte is refused, and nothing is written") {
     const auto restored =
         PrepareRestore(disk.env(), OpenSnapshotFile(disk.env(), "/b"), "/data", {});
     REQUIRE(!restored.ok());
-    CHECK(Says(restored.status(), at < 10 ? "not a backup of kvd" : "is damaged"));
+    CHECK(Says(restored.status(), at < 10 ? "not a kvd or etcd backup" : "is corrupt"));
     CHECK(!FileExists(disk.env(), "/data").value());
   }
 }
@@ -121,7 +121,7 @@ TEST_CASE("if the SHA-256 is not checked, the checksums of the files still are")
   CHECK(ReadSnapshotFile(disk.env(), "/b", CheckSha256::kNo).ok());
   bytes[bytes.size() / 2] = static_cast<char>(bytes[bytes.size() / 2] ^ 1);
   WriteFile(disk, "/b", bytes);
-  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", CheckSha256::kNo).status(), "is damaged"));
+  CHECK(Says(ReadSnapshotFile(disk.env(), "/b", CheckSha256::kNo).status(), "is corrupt"));
 }
 
 TEST_CASE("truncated, extended, empty and foreign files are refused as backups") {
@@ -136,12 +136,12 @@ TEST_CASE("truncated, extended, empty and foreign files are refused as backups")
   };
   refused("", "it is empty");
   for (size_t size = 1; size < bytes.size(); size += 1 + size / 31) {
-    refused(bytes.substr(0, size), size % 512 == 32 ? "" : "is impossible for a backup");
+    refused(bytes.substr(0, size), size % 512 == 32 ? "" : "not a valid backup size");
   }
-  refused(bytes.substr(0, bytes.size() - 512), "is damaged");
+  refused(bytes.substr(0, bytes.size() - 512), "is corrupt");
   refused(bytes.substr(0, bytes.size() - 32) + std::string(512, '\0') + bytes.substr(0, 32),
-          "is damaged");
-  refused(std::string(2048 + 32, 'x'), "not a backup of kvd");
+          "is corrupt");
+  refused(std::string(2048 + 32, 'x'), "not a kvd or etcd backup");
   CHECK(Says(ReadSnapshotFile(disk.env(), "/nowhere", CheckSha256::kYes).status(), "/nowhere"));
 }
 
@@ -167,9 +167,9 @@ TEST_CASE("a backup file appears only when it is complete and its checksum is ri
 
   std::string flipped = bytes;
   flipped[bytes.size() / 3] = static_cast<char>(flipped[bytes.size() / 3] ^ 4);
-  CHECK(Says(save("/bad", flipped, 1000), "damaged on its way"));
-  CHECK(Says(save("/bad", bytes.substr(0, bytes.size() - 1), 1000), "cut off"));
-  CHECK(Says(save("/bad", "", 1), "cut off"));
+  CHECK(Says(save("/bad", flipped, 1000), "corrupted in transit"));
+  CHECK(Says(save("/bad", bytes.substr(0, bytes.size() - 1), 1000), "truncated"));
+  CHECK(Says(save("/bad", "", 1), "truncated"));
   CHECK(!FileExists(disk.env(), "/bad").value());
   CHECK(!FileExists(disk.env(), "/bad.part").value());
 }
@@ -182,10 +182,10 @@ TEST_CASE("a backup is only restored into an empty directory") {
                           {.bump = bump, .mark_compacted = bump > 0})
         .status();
   };
-  CHECK(Says(restore(uint64_t{1} << 62), "cannot be raised"));
+  CHECK(Says(restore(uint64_t{1} << 62), "cannot bump"));
   CHECK(!FileExists(disk.env(), "/deep").value());
   Must(restore(1000));
-  CHECK(Says(restore(1000), "is not empty (it has restore)"));
+  CHECK(Says(restore(1000), "is not empty (it contains restore)"));
   const auto found = FindRestore(disk.env(), "/deep/data");
   Must(found.status());
   REQUIRE(found->has_value());

@@ -140,7 +140,7 @@ TEST_CASE("a manifest that claims a billion files is refused as cut off") {
   PutU32(body, 1'000'000'000);
   const std::string bytes =
       EncodeRecord({.kind = "kvd snapshot", .format = 1, .minimum_reader = 1, .body = body});
-  CHECK(Says(DecodeManifest(bytes).status(), "cut off"));
+  CHECK(Says(DecodeManifest(bytes).status(), "truncated"));
 }
 
 }  // namespace

@@ -227,7 +227,7 @@ TEST_CASE("a second admin server on the same port fails to start") {
   AdminServer second(&admin.runtime, {.urls = {fmt::format("http://127.0.0.1:{}", admin.port())}},
                      &admin.metrics);
   const std::string status = Describe(second.Start());
-  CHECK(status.find("another process has this port") != std::string::npos);
+  CHECK(status.find("choose another port") != std::string::npos);
 }
 
 }  // namespace kv::api

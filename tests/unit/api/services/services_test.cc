@@ -534,8 +534,8 @@ TEST_CASE("a port in use is an error at start") {
   Services& second = server.services;
   const absl::Status status = second.Start();
   CHECK(Describe(status) == "UNAVAILABLE: cannot listen on " + url +
-                                ": Address already in use; another process has this port: stop "
-                                "it, or choose another port");
+                                ": Address already in use; stop the process that is using this "
+                                "port, or choose another port");
   CHECK(first.Put("k", "v").ok());
 }
 

@@ -64,10 +64,10 @@ TEST_CASE("the host of a URL replaces the header Host") {
 }
 
 TEST_CASE("an invalid HTTP/1 request is refused without further input") {
-  CheckParts("GET / HTTP/1.0\n", "400 a line must end with CR LF");
-  CheckParts("GET / H\r\n\r\n", "400 a line is incomplete");
-  CheckParts("GET / HTTP/1.1\r\n\r\n", "400 HTTP/1.1 requires the header Host");
-  CheckParts(std::string(kChunkedHead) + "0;a=\"\r\n\r\n", "400 a line is incomplete");
+  CheckParts("GET / HTTP/1.0\n", "400 a line must end with CRLF");
+  CheckParts("GET / H\r\n\r\n", "400 incomplete line");
+  CheckParts("GET / HTTP/1.1\r\n\r\n", "400 missing required Host header");
+  CheckParts(std::string(kChunkedHead) + "0;a=\"\r\n\r\n", "400 incomplete line");
 }
 
 }  // namespace

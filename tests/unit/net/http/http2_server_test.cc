@@ -297,13 +297,14 @@ TEST_CASE("malformed requests get precise errors") {
   const std::string good = Framed(Bytes("x"));
   CHECK(ask(CallHeaders("/t/Echo"), good).Status() == "0");
   CHECK(ask(CallHeaders("/t/None"), good).Status() == "12 unknown method /t/None");
-  CHECK(ask(CallHeaders("/t/Echo"), "").Status() == "12 this method takes one message, not none");
+  CHECK(ask(CallHeaders("/t/Echo"), "").Status() ==
+        "12 expected exactly one request message, got none");
   CHECK(ask(CallHeaders("/t/Echo"), good + good).Status() ==
-        "12 this method takes one message, not several");
+        "12 expected exactly one request message, got several");
   CHECK(ask(CallHeaders("/t/Echo"), good.substr(0, 6)).Status() ==
-        "13 the request ends within a message");
+        "13 the request ended in the middle of a message");
   CHECK(ask(CallHeaders("/t/Echo"), good.substr(0, 3)).Status() ==
-        "13 the request ends within a message");
+        "13 the request ended in the middle of a message");
   CHECK(ask(CallHeaders("/t/Echo"), Framed("x", /*compressed=*/true)).Status().starts_with("13 "));
   CHECK(ask(CallHeaders("/t/Echo"), Framed("\xff\xff")).Status().starts_with("13 "));
   CHECK(ask(CallHeaders("/t/Echo"), Framed(std::string(1001, 'x'))).Status() ==
@@ -539,7 +540,7 @@ TEST_CASE("messages flow both ways, and a disconnect is reported") {
   client.Send(Headers(3, CallHeaders("/t/Chat")) + Data(3, Framed("\xff\xff"), false));
   CHECK(client.Await(3).Status().starts_with("13 "));
   client.Send(Headers(5, CallHeaders("/t/Chat")) + Data(5, Framed("x").substr(0, 5), true));
-  CHECK(client.Await(5).Status() == "13 the request ends within a message");
+  CHECK(client.Await(5).Status() == "13 the request ended in the middle of a message");
 
   client.Send(Unary(7, "/t/Wait", "") + Headers(9, CallHeaders("/t/Deaf")));
   client.Send(Reset(7) + Reset(9));
@@ -866,7 +867,7 @@ TEST_CASE("a port in use is an error at start") {
   HttpServer second;
   const absl::Status status = second.Start(
       &port.runtime, {.listen_urls = {fmt::format("http://127.0.0.1:{}", port.port())}}, {});
-  CHECK(Describe(status).find("another process has this port") != std::string::npos);
+  CHECK(Describe(status).find("choose another port") != std::string::npos);
 }
 
 TEST_CASE("2000 connections need little memory") {

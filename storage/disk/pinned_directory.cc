@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "absl/container/inlined_vector.h"
 #include "absl/strings/str_split.h"
 #include "base/same_file.h"
 
@@ -74,30 +75,42 @@ bool PinnedDirectory::Pin(std::string root, std::string data_dir, OnChange on_ch
 
 // Translates `path` into a /proc/self/fd path through its deepest pinned directory. On the way down
 // from the root, it pins any directory with live data that is not pinned yet.
+// This runs for every append to the Raft log (see FileLedger), so it avoids allocations.
 PinnedPath PinnedDirectory::Resolve(const std::string& path, Part part) {
-  PinnedPath result{path};
-  if (root_.empty() || (path != root_ && !path.starts_with(root_ + "/"))) return result;
-  const std::vector<std::string> names =
-      absl::StrSplit(path.substr(root_.size()), '/', absl::SkipEmpty());
-  std::string pin = root_;
-  std::string entry = root_;  // The path that reaches `pin` through its parent's descriptor.
+  if (root_.empty() || !path.starts_with(root_)) return {path};
+  const absl::string_view relative = absl::string_view(path).substr(root_.size());
+  if (!relative.empty() && relative.front() != '/') return {path};
+  const absl::InlinedVector<std::string, 4> names =
+      absl::StrSplit(relative, '/', absl::SkipEmpty());
+
+  PinnedPath result;
+  auto below = names.begin();  // The first name below `result.directory`.
+  // Returns the path that ends before the name `end`, through the descriptor of `result.directory`.
+  const auto translate = [&](auto end) {
+    return fmt::format("{}/{}", DescriptorPath(result.directory->get()),
+                       fmt::join(below, end, "/"));
+  };
+  std::string pin;
+  pin.reserve(path.size());
+  pin = root_;
   const MutexLock lock(mutex_);
   for (auto name = names.begin();; ++name) {
     if (!pins_.contains(pin)) {
-      if (std::optional<Held> opened = Hold(entry, O_DIRECTORY)) pins_[pin] = *std::move(opened);
+      std::optional<Held> opened = Hold(result.directory ? translate(name) : pin, O_DIRECTORY);
+      if (opened) pins_[pin] = *std::move(opened);
     }
     const bool is_last = name == names.end();
     if (is_last) result.pin = pin;
     const auto held = pins_.find(pin);
-    if (held == pins_.end() || held->second.descriptor == nullptr) return result;
-    if (is_last && part == Part::kEntry) return result;
+    if (held == pins_.end() || held->second.descriptor == nullptr) break;
+    if (is_last && part == Part::kEntry) break;
     if (has_proc_) result.directory = held->second.descriptor;
-    const std::string directory = has_proc_ ? DescriptorPath(result.directory->get()) : pin;
-    result.path = fmt::format("{}/{}", directory, fmt::join(name, names.end(), "/"));
-    if (is_last || !HoldsLiveData(*name)) return result;
-    pin += "/" + *name;
-    entry = directory + "/" + *name;
+    below = name;
+    if (is_last || !HoldsLiveData(*name)) break;
+    pin.append("/").append(*name);
   }
+  result.path = result.directory ? translate(names.end()) : path;
+  return result;
 }
 
 std::optional<std::string> PinnedDirectory::FindChange() {
@@ -115,8 +128,9 @@ std::optional<std::string> PinnedDirectory::FindChange() {
       if (S_ISDIR(held.info.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
       // Stat again, because overlayfs may renumber a directory when it is first written to.
       struct stat now{};
-      if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now))
+      if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now)) {
         return path + " was replaced, mounted over or unmounted";
+      }
     }
   }
   return std::nullopt;
@@ -159,8 +173,9 @@ std::string PinnedDirectory::UntranslatePaths(std::string text) {
   for (const auto& [path, held] : pins_) {
     if (held.descriptor == nullptr) continue;
     const std::string translated = DescriptorPath(held.descriptor->get()) + "/";
-    for (size_t at = 0; (at = text.find(translated, at)) != text.npos; at += path.size())
+    for (size_t at = 0; (at = text.find(translated, at)) != text.npos; at += path.size()) {
       text.replace(at, translated.size(), path + "/");
+    }
   }
   return text;
 }
@@ -169,8 +184,9 @@ void PinnedDirectory::OnCreated(const PinnedPath& directory) {
   if (directory.pin.empty()) return;
   // If the pinned directory still exists, someone has just moved it. Keep its pin, so that
   // FindChange reports the move.
-  if (const auto old = pins_.find(directory.pin); old != pins_.end() && !old->second.IsGone())
+  if (const auto old = pins_.find(directory.pin); old != pins_.end() && !old->second.IsGone()) {
     return;
+  }
   OnRemoved(directory.pin);
   std::optional<Held> created = Hold(directory.path, O_DIRECTORY);
   // A new directory is empty. If this one has files, someone replaced it after the mkdir, so record
@@ -222,8 +238,9 @@ IOStatus PinnedDirectory::FileExists(const std::string& path, const IOOptions&, 
   const PinnedPath resolved = Resolve(path);
   if (access(resolved.path.c_str(), F_OK) == 0) return IOStatus::OK();
   const int error = errno;
-  if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0)
+  if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0) {
     return IOStatus::NotFound();
+  }
   return IOStatus::IOError("while stat " + path, std::strerror(error));
 }
 

@@ -20,6 +20,9 @@
 namespace kv {
 namespace {
 
+using rocksdb::FileOptions;
+using rocksdb::IODebugContext;
+using rocksdb::IOOptions;
 using rocksdb::IOStatus;
 
 // Whether a subdirectory holds live data, in kvd's own directory layout (storage/README.md) or in a
@@ -162,12 +165,6 @@ std::optional<PinnedPath> PinnedDirectory::ResolveForWrite(const std::string& pa
   return resolved;
 }
 
-IOStatus PinnedDirectory::Write(const std::string& path,
-                                const std::function<IOStatus(const PinnedPath&)>& write) {
-  if (const std::optional<PinnedPath> resolved = ResolveForWrite(path)) return write(*resolved);
-  return IOStatus::PathNotFound(path, "the data directory was emptied or replaced");
-}
-
 std::string PinnedDirectory::UntranslatePaths(std::string text) {
   const MutexLock lock(mutex_);
   for (const auto& [path, held] : pins_) {
@@ -212,238 +209,254 @@ void PinnedDirectory::OnRemoved(const std::string& pin) {
   }
 }
 
-// The following operations only read. In each, the temporary that Resolve returns keeps its
-// descriptor open until the wrapped call has returned.
+class PinnedDirectory::Operations final : public PinnedDirectory {
+ public:
+  const char* Name() const override { return "kvd.PinnedDirectory"; }
 
-IOStatus PinnedDirectory::NewSequentialFile(const std::string& path, const FileOptions& options,
-                                            std::unique_ptr<rocksdb::FSSequentialFile>* file,
-                                            Debug* debug) {
-  return target()->NewSequentialFile(Resolve(path).path, options, file, debug);
-}
+  // The following operations only read. In each, the temporary that Resolve returns keeps its
+  // descriptor open until the wrapped call has returned.
 
-IOStatus PinnedDirectory::NewRandomAccessFile(const std::string& path, const FileOptions& options,
-                                              std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
-                                              Debug* debug) {
-  return target()->NewRandomAccessFile(Resolve(path).path, options, file, debug);
-}
-
-IOStatus PinnedDirectory::NewDirectory(const std::string& path, const IOOptions& options,
-                                       std::unique_ptr<rocksdb::FSDirectory>* directory,
-                                       Debug* debug) {
-  return target()->NewDirectory(Resolve(path, Part::kContent).path, options, directory, debug);
-}
-
-// Doesn't call RocksDB's FileExists, which drops the error text and aborts on errors like ESTALE.
-IOStatus PinnedDirectory::FileExists(const std::string& path, const IOOptions&, Debug*) {
-  const PinnedPath resolved = Resolve(path);
-  if (access(resolved.path.c_str(), F_OK) == 0) return IOStatus::OK();
-  const int error = errno;
-  if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0) {
-    return IOStatus::NotFound();
+  IOStatus NewSequentialFile(const std::string& path, const FileOptions& options,
+                             std::unique_ptr<rocksdb::FSSequentialFile>* file,
+                             IODebugContext* debug) override {
+    return target()->NewSequentialFile(Resolve(path).path, options, file, debug);
   }
-  return IOStatus::IOError("while stat " + path, std::strerror(error));
-}
 
-IOStatus PinnedDirectory::IsDirectory(const std::string& path, const IOOptions& options,
-                                      bool* is_directory, Debug* debug) {
-  return target()->IsDirectory(Resolve(path).path, options, is_directory, debug);
-}
+  IOStatus NewRandomAccessFile(const std::string& path, const FileOptions& options,
+                               std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
+                               IODebugContext* debug) override {
+    return target()->NewRandomAccessFile(Resolve(path).path, options, file, debug);
+  }
 
-IOStatus PinnedDirectory::GetChildren(const std::string& path, const IOOptions& options,
-                                      std::vector<std::string>* names, Debug* debug) {
-  return target()->GetChildren(Resolve(path, Part::kContent).path, options, names, debug);
-}
+  IOStatus NewDirectory(const std::string& path, const IOOptions& options,
+                        std::unique_ptr<rocksdb::FSDirectory>* directory,
+                        IODebugContext* debug) override {
+    return target()->NewDirectory(Resolve(path, Part::kContent).path, options, directory, debug);
+  }
 
-IOStatus PinnedDirectory::GetChildrenFileAttributes(const std::string& path,
-                                                    const IOOptions& options,
-                                                    std::vector<rocksdb::FileAttributes>* files,
-                                                    Debug* debug) {
-  return target()->GetChildrenFileAttributes(Resolve(path, Part::kContent).path, options, files,
-                                             debug);
-}
-
-IOStatus PinnedDirectory::GetFileSize(const std::string& path, const IOOptions& options,
-                                      uint64_t* bytes, Debug* debug) {
-  return target()->GetFileSize(Resolve(path).path, options, bytes, debug);
-}
-
-IOStatus PinnedDirectory::GetFileModificationTime(const std::string& path, const IOOptions& options,
-                                                  uint64_t* time, Debug* debug) {
-  return target()->GetFileModificationTime(Resolve(path).path, options, time, debug);
-}
-
-IOStatus PinnedDirectory::GetFreeSpace(const std::string& path, const IOOptions& options,
-                                       uint64_t* bytes, Debug* debug) {
-  return target()->GetFreeSpace(Resolve(path, Part::kContent).path, options, bytes, debug);
-}
-
-IOStatus PinnedDirectory::NumFileLinks(const std::string& path, const IOOptions& options,
-                                       uint64_t* count, Debug* debug) {
-  return target()->NumFileLinks(Resolve(path).path, options, count, debug);
-}
-
-IOStatus PinnedDirectory::AreFilesSame(const std::string& first, const std::string& second,
-                                       const IOOptions& options, bool* same, Debug* debug) {
-  return target()->AreFilesSame(Resolve(first).path, Resolve(second).path, options, same, debug);
-}
-
-// The following operations modify the directory, so they go through Write, which first checks that
-// it has not been replaced or emptied.
-
-IOStatus PinnedDirectory::NewWritableFile(const std::string& path, const FileOptions& options,
-                                          std::unique_ptr<rocksdb::FSWritableFile>* file,
-                                          Debug* debug) {
-  return Write(path, [&](const PinnedPath& to) {
-    return target()->NewWritableFile(to.path, options, file, debug);
-  });
-}
-
-IOStatus PinnedDirectory::ReopenWritableFile(const std::string& path, const FileOptions& options,
-                                             std::unique_ptr<rocksdb::FSWritableFile>* file,
-                                             Debug* debug) {
-  return Write(path, [&](const PinnedPath& to) {
-    return target()->ReopenWritableFile(to.path, options, file, debug);
-  });
-}
-
-IOStatus PinnedDirectory::ReuseWritableFile(const std::string& path, const std::string& old_path,
-                                            const FileOptions& options,
-                                            std::unique_ptr<rocksdb::FSWritableFile>* file,
-                                            Debug* debug) {
-  return Write(path, [&](const PinnedPath& to) {
-    return target()->ReuseWritableFile(to.path, Resolve(old_path).path, options, file, debug);
-  });
-}
-
-IOStatus PinnedDirectory::NewRandomRWFile(const std::string& path, const FileOptions& options,
-                                          std::unique_ptr<rocksdb::FSRandomRWFile>* file,
-                                          Debug* debug) {
-  return Write(path, [&](const PinnedPath& to) {
-    return target()->NewRandomRWFile(to.path, options, file, debug);
-  });
-}
-
-IOStatus PinnedDirectory::NewMemoryMappedFileBuffer(
-    const std::string& path, std::unique_ptr<rocksdb::MemoryMappedFileBuffer>* buffer) {
-  return Write(path, [&](const PinnedPath& to) {
-    return target()->NewMemoryMappedFileBuffer(to.path, buffer);
-  });
-}
-
-IOStatus PinnedDirectory::NewLogger(const std::string& path, const IOOptions& options,
-                                    std::shared_ptr<rocksdb::Logger>* logger, Debug* debug) {
-  return Write(path, [&](const PinnedPath& to) {
-    return target()->NewLogger(to.path, options, logger, debug);
-  });
-}
-
-IOStatus PinnedDirectory::Truncate(const std::string& path, size_t bytes, const IOOptions& options,
-                                   Debug* debug) {
-  return Write(path, [&](const PinnedPath& file) {
-    return target()->Truncate(file.path, bytes, options, debug);
-  });
-}
-
-IOStatus PinnedDirectory::DeleteFile(const std::string& path, const IOOptions& options,
-                                     Debug* debug) {
-  return Write(path, [&](const PinnedPath& file) {
-    return target()->DeleteFile(file.path, options, debug);
-  });
-}
-
-IOStatus PinnedDirectory::LinkFile(const std::string& from, const std::string& to,
-                                   const IOOptions& options, Debug* debug) {
-  return Write(to, [&](const PinnedPath& link) {
-    return target()->LinkFile(Resolve(from).path, link.path, options, debug);
-  });
-}
-
-IOStatus PinnedDirectory::RenameFile(const std::string& from, const std::string& to,
-                                     const IOOptions& options, Debug* debug) {
-  const PinnedPath source = Resolve(from);
-  return Write(to, [&](const PinnedPath& destination) {
-    const auto move = [&] {
-      return target()->RenameFile(source.path, destination.path, options, debug);
-    };
-    // When a pinned directory is renamed, update the pins so that FindChange doesn't report it.
-    if (source.pin.empty() && destination.pin.empty()) return move();
-    const MutexLock lock(mutex_);
-    const std::optional<Held> moved = Hold(source.path, O_DIRECTORY);
-    IOStatus status = move();
-    if (!status.ok()) return status;
-    OnRemoved(source.pin);
-    OnRemoved(destination.pin);
-    pins_.erase(destination.pin);
-    if (moved && !destination.pin.empty()) pins_[destination.pin] = *moved;
-    return status;
-  });
-}
-
-IOStatus PinnedDirectory::CreateDir(const std::string& path, const IOOptions& options,
-                                    Debug* debug) {
-  return Write(path, [&](const PinnedPath& directory) {
-    const MutexLock lock(mutex_);
-    IOStatus status = target()->CreateDir(directory.path, options, debug);
-    if (status.ok()) OnCreated(directory);
-    return status;
-  });
-}
-
-// Creates the directory itself, to give it mode 0700 instead of RocksDB's more permissive mode. If
-// mkdir fails, the RocksDB call that follows reports the error.
-IOStatus PinnedDirectory::CreateDirIfMissing(const std::string& path, const IOOptions& options,
-                                             Debug* debug) {
-  return Write(path, [&](const PinnedPath& directory) {
-    const MutexLock lock(mutex_);
-    const bool was_missing = mkdir(directory.path.c_str(), S_IRWXU) == 0 || errno != EEXIST;
-    IOStatus status = target()->CreateDirIfMissing(directory.path, options, debug);
-    if (status.ok() && was_missing) OnCreated(directory);
-    return status;
-  });
-}
-
-IOStatus PinnedDirectory::DeleteDir(const std::string& path, const IOOptions& options,
-                                    Debug* debug) {
-  return Write(path, [&](const PinnedPath& directory) {
-    const MutexLock lock(mutex_);
-    IOStatus status = target()->DeleteDir(directory.path, options, debug);
-    if (status.ok()) OnRemoved(directory.pin);
-    return status;
-  });
-}
-
-// When it locks the data directory's LOCK file, it also pins that file. This reveals if someone
-// replaces the directory's contents but not the directory itself.
-IOStatus PinnedDirectory::LockFile(const std::string& path, const IOOptions& options,
-                                   rocksdb::FileLock** lock, Debug* debug) {
-  return Write(path, [&](PinnedPath file) {
-    IOStatus status = target()->LockFile(file.path, options, lock, debug);
-    if (!status.ok()) return status;
-    const MutexLock guard(mutex_);
-    if (!root_.empty() && path == data_dir_ + "/LOCK") {
-      has_unlocked_data_ = false;
-      file.pin = path;
-      if (std::optional<Held> held = Hold(file.path, 0)) pins_[path] = *std::move(held);
+  // Doesn't call RocksDB's FileExists, which drops the error text and aborts on errors like ESTALE.
+  IOStatus FileExists(const std::string& path, const IOOptions&, IODebugContext*) override {
+    const PinnedPath resolved = Resolve(path);
+    if (access(resolved.path.c_str(), F_OK) == 0) return IOStatus::OK();
+    const int error = errno;
+    if (std::ranges::count(std::array{ENOENT, ENOTDIR, EACCES, ELOOP, ENAMETOOLONG}, error) > 0) {
+      return IOStatus::NotFound();
     }
-    locks_[*lock] = std::move(file);
-    return status;
-  });
-}
-
-IOStatus PinnedDirectory::UnlockFile(rocksdb::FileLock* lock, const IOOptions& options,
-                                     Debug* debug) {
-  PinnedPath file;
-  {
-    const MutexLock guard(mutex_);
-    file = std::move(locks_[lock]);
-    locks_.erase(lock);
-    pins_.erase(file.pin);
+    return IOStatus::IOError("while stat " + path, std::strerror(error));
   }
-  return target()->UnlockFile(lock, options, debug);
-}
+
+  IOStatus IsDirectory(const std::string& path, const IOOptions& options, bool* is_directory,
+                       IODebugContext* debug) override {
+    return target()->IsDirectory(Resolve(path).path, options, is_directory, debug);
+  }
+
+  IOStatus GetChildren(const std::string& path, const IOOptions& options,
+                       std::vector<std::string>* names, IODebugContext* debug) override {
+    return target()->GetChildren(Resolve(path, Part::kContent).path, options, names, debug);
+  }
+
+  IOStatus GetChildrenFileAttributes(const std::string& path, const IOOptions& options,
+                                     std::vector<rocksdb::FileAttributes>* files,
+                                     IODebugContext* debug) override {
+    return target()->GetChildrenFileAttributes(Resolve(path, Part::kContent).path, options, files,
+                                               debug);
+  }
+
+  IOStatus GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
+                       IODebugContext* debug) override {
+    return target()->GetFileSize(Resolve(path).path, options, bytes, debug);
+  }
+
+  IOStatus GetFileModificationTime(const std::string& path, const IOOptions& options,
+                                   uint64_t* time, IODebugContext* debug) override {
+    return target()->GetFileModificationTime(Resolve(path).path, options, time, debug);
+  }
+
+  IOStatus GetFreeSpace(const std::string& path, const IOOptions& options, uint64_t* bytes,
+                        IODebugContext* debug) override {
+    return target()->GetFreeSpace(Resolve(path, Part::kContent).path, options, bytes, debug);
+  }
+
+  IOStatus NumFileLinks(const std::string& path, const IOOptions& options, uint64_t* count,
+                        IODebugContext* debug) override {
+    return target()->NumFileLinks(Resolve(path).path, options, count, debug);
+  }
+
+  IOStatus AreFilesSame(const std::string& first, const std::string& second,
+                        const IOOptions& options, bool* same, IODebugContext* debug) override {
+    return target()->AreFilesSame(Resolve(first).path, Resolve(second).path, options, same, debug);
+  }
+
+  // The following operations modify the directory, so they go through Write, which first checks
+  // that it has not been replaced or emptied.
+
+  IOStatus NewWritableFile(const std::string& path, const FileOptions& options,
+                           std::unique_ptr<rocksdb::FSWritableFile>* file,
+                           IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& to) {
+      return target()->NewWritableFile(to.path, options, file, debug);
+    });
+  }
+
+  IOStatus ReopenWritableFile(const std::string& path, const FileOptions& options,
+                              std::unique_ptr<rocksdb::FSWritableFile>* file,
+                              IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& to) {
+      return target()->ReopenWritableFile(to.path, options, file, debug);
+    });
+  }
+
+  IOStatus ReuseWritableFile(const std::string& path, const std::string& old_path,
+                             const FileOptions& options,
+                             std::unique_ptr<rocksdb::FSWritableFile>* file,
+                             IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& to) {
+      return target()->ReuseWritableFile(to.path, Resolve(old_path).path, options, file, debug);
+    });
+  }
+
+  IOStatus NewRandomRWFile(const std::string& path, const FileOptions& options,
+                           std::unique_ptr<rocksdb::FSRandomRWFile>* file,
+                           IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& to) {
+      return target()->NewRandomRWFile(to.path, options, file, debug);
+    });
+  }
+
+  IOStatus NewMemoryMappedFileBuffer(
+      const std::string& path, std::unique_ptr<rocksdb::MemoryMappedFileBuffer>* buffer) override {
+    return Write(path, [&](const PinnedPath& to) {
+      return target()->NewMemoryMappedFileBuffer(to.path, buffer);
+    });
+  }
+
+  IOStatus NewLogger(const std::string& path, const IOOptions& options,
+                     std::shared_ptr<rocksdb::Logger>* logger, IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& to) {
+      return target()->NewLogger(to.path, options, logger, debug);
+    });
+  }
+
+  IOStatus Truncate(const std::string& path, size_t bytes, const IOOptions& options,
+                    IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& file) {
+      return target()->Truncate(file.path, bytes, options, debug);
+    });
+  }
+
+  IOStatus DeleteFile(const std::string& path, const IOOptions& options,
+                      IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& file) {
+      return target()->DeleteFile(file.path, options, debug);
+    });
+  }
+
+  IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& options,
+                    IODebugContext* debug) override {
+    return Write(to, [&](const PinnedPath& link) {
+      return target()->LinkFile(Resolve(from).path, link.path, options, debug);
+    });
+  }
+
+  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
+                      IODebugContext* debug) override {
+    const PinnedPath source = Resolve(from);
+    return Write(to, [&](const PinnedPath& destination) {
+      const auto move = [&] {
+        return target()->RenameFile(source.path, destination.path, options, debug);
+      };
+      // When a pinned directory is renamed, update the pins so that FindChange doesn't report it.
+      if (source.pin.empty() && destination.pin.empty()) return move();
+      const MutexLock lock(mutex_);
+      const std::optional<Held> moved = Hold(source.path, O_DIRECTORY);
+      IOStatus status = move();
+      if (!status.ok()) return status;
+      OnRemoved(source.pin);
+      OnRemoved(destination.pin);
+      pins_.erase(destination.pin);
+      if (moved && !destination.pin.empty()) pins_[destination.pin] = *moved;
+      return status;
+    });
+  }
+
+  IOStatus CreateDir(const std::string& path, const IOOptions& options,
+                     IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& directory) {
+      const MutexLock lock(mutex_);
+      IOStatus status = target()->CreateDir(directory.path, options, debug);
+      if (status.ok()) OnCreated(directory);
+      return status;
+    });
+  }
+
+  // Creates the directory itself, to give it mode 0700 instead of RocksDB's more permissive mode.
+  // If mkdir fails, the RocksDB call that follows reports the error.
+  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
+                              IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& directory) {
+      const MutexLock lock(mutex_);
+      const bool was_missing = mkdir(directory.path.c_str(), S_IRWXU) == 0 || errno != EEXIST;
+      IOStatus status = target()->CreateDirIfMissing(directory.path, options, debug);
+      if (status.ok() && was_missing) OnCreated(directory);
+      return status;
+    });
+  }
+
+  IOStatus DeleteDir(const std::string& path, const IOOptions& options,
+                     IODebugContext* debug) override {
+    return Write(path, [&](const PinnedPath& directory) {
+      const MutexLock lock(mutex_);
+      IOStatus status = target()->DeleteDir(directory.path, options, debug);
+      if (status.ok()) OnRemoved(directory.pin);
+      return status;
+    });
+  }
+
+  // When it locks the data directory's LOCK file, it also pins that file. This reveals if someone
+  // replaces the directory's contents but not the directory itself.
+  IOStatus LockFile(const std::string& path, const IOOptions& options, rocksdb::FileLock** lock,
+                    IODebugContext* debug) override {
+    return Write(path, [&](PinnedPath file) {
+      IOStatus status = target()->LockFile(file.path, options, lock, debug);
+      if (!status.ok()) return status;
+      const MutexLock guard(mutex_);
+      if (!root_.empty() && path == data_dir_ + "/LOCK") {
+        has_unlocked_data_ = false;
+        file.pin = path;
+        if (std::optional<Held> held = Hold(file.path, 0)) pins_[path] = *std::move(held);
+      }
+      locks_[*lock] = std::move(file);
+      return status;
+    });
+  }
+
+  IOStatus UnlockFile(rocksdb::FileLock* lock, const IOOptions& options,
+                      IODebugContext* debug) override {
+    PinnedPath file;
+    {
+      const MutexLock guard(mutex_);
+      file = std::move(locks_[lock]);
+      locks_.erase(lock);
+      pins_.erase(file.pin);
+    }
+    return target()->UnlockFile(lock, options, debug);
+  }
+
+ private:
+  IOStatus Write(const std::string& path, const std::function<IOStatus(const PinnedPath&)>& write) {
+    if (const std::optional<PinnedPath> resolved = ResolveForWrite(path)) return write(*resolved);
+    return IOStatus::PathNotFound(path, "the data directory was emptied or replaced");
+  }
+
+  // Keeps the directory descriptor of each lock open. RocksDB identifies a lock by its path, which
+  // contains the descriptor number, so that number must not be reused while the lock is held.
+  std::map<rocksdb::FileLock*, PinnedPath> locks_ ABSL_GUARDED_BY(mutex_);
+};
+
+std::shared_ptr<PinnedDirectory> PinnedDirectory::Make() { return std::make_shared<Operations>(); }
 
 const std::shared_ptr<PinnedDirectory>& ThePinnedDirectory() {
-  static const auto* const directory = new auto(std::make_shared<PinnedDirectory>());
+  static const auto* const directory = new auto(PinnedDirectory::Make());
   return *directory;
 }
 

@@ -33,12 +33,11 @@ struct PinnedPath {
   std::string pin = {};  // The normalized path if it is a pinned directory, or else empty.
 };
 
-class PinnedDirectory final : public rocksdb::FileSystemWrapper {
+class PinnedDirectory : public rocksdb::FileSystemWrapper {
  public:
   using OnChange = std::function<void(const std::string& change)>;
 
-  PinnedDirectory() : FileSystemWrapper(FileSystem::Default()) {}
-  const char* Name() const override { return "kvd.PinnedDirectory"; }
+  static std::shared_ptr<PinnedDirectory> Make();
 
   // Pins `root` (--data-dir), which need not exist yet. Call it once. `data_dir` contains the lock
   // file, and is either `root` or, in a directory taken over from etcd, a subdirectory. If a write
@@ -63,68 +62,9 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   // Replaces the /proc/self/fd paths in `text` with the original paths.
   std::string UntranslatePaths(std::string text);
 
-  using IOStatus = rocksdb::IOStatus;
-  using IOOptions = rocksdb::IOOptions;
-  using FileOptions = rocksdb::FileOptions;
-  using Debug = rocksdb::IODebugContext;
-
-  IOStatus NewSequentialFile(const std::string& path, const FileOptions& options,
-                             std::unique_ptr<rocksdb::FSSequentialFile>* file,
-                             Debug* debug) override;
-  IOStatus NewRandomAccessFile(const std::string& path, const FileOptions& options,
-                               std::unique_ptr<rocksdb::FSRandomAccessFile>* file,
-                               Debug* debug) override;
-  IOStatus NewDirectory(const std::string& path, const IOOptions& options,
-                        std::unique_ptr<rocksdb::FSDirectory>* directory, Debug* debug) override;
-  IOStatus FileExists(const std::string& path, const IOOptions& options, Debug* debug) override;
-  IOStatus IsDirectory(const std::string& path, const IOOptions& options, bool* is_directory,
-                       Debug* debug) override;
-  IOStatus GetChildren(const std::string& path, const IOOptions& options,
-                       std::vector<std::string>* names, Debug* debug) override;
-  IOStatus GetChildrenFileAttributes(const std::string& path, const IOOptions& options,
-                                     std::vector<rocksdb::FileAttributes>* files,
-                                     Debug* debug) override;
-  IOStatus GetFileSize(const std::string& path, const IOOptions& options, uint64_t* bytes,
-                       Debug* debug) override;
-  IOStatus GetFileModificationTime(const std::string& path, const IOOptions& options,
-                                   uint64_t* time, Debug* debug) override;
-  IOStatus GetFreeSpace(const std::string& path, const IOOptions& options, uint64_t* bytes,
-                        Debug* debug) override;
-  IOStatus NumFileLinks(const std::string& path, const IOOptions& options, uint64_t* count,
-                        Debug* debug) override;
-  IOStatus AreFilesSame(const std::string& first, const std::string& second,
-                        const IOOptions& options, bool* same, Debug* debug) override;
-
-  IOStatus NewWritableFile(const std::string& path, const FileOptions& options,
-                           std::unique_ptr<rocksdb::FSWritableFile>* file, Debug* debug) override;
-  IOStatus ReopenWritableFile(const std::string& path, const FileOptions& options,
-                              std::unique_ptr<rocksdb::FSWritableFile>* file,
-                              Debug* debug) override;
-  IOStatus ReuseWritableFile(const std::string& path, const std::string& old_path,
-                             const FileOptions& options,
-                             std::unique_ptr<rocksdb::FSWritableFile>* file, Debug* debug) override;
-  IOStatus NewRandomRWFile(const std::string& path, const FileOptions& options,
-                           std::unique_ptr<rocksdb::FSRandomRWFile>* file, Debug* debug) override;
-  IOStatus NewMemoryMappedFileBuffer(
-      const std::string& path, std::unique_ptr<rocksdb::MemoryMappedFileBuffer>* buffer) override;
-  IOStatus NewLogger(const std::string& path, const IOOptions& options,
-                     std::shared_ptr<rocksdb::Logger>* logger, Debug* debug) override;
-  IOStatus Truncate(const std::string& path, size_t bytes, const IOOptions& options,
-                    Debug* debug) override;
-  IOStatus DeleteFile(const std::string& path, const IOOptions& options, Debug* debug) override;
-  IOStatus LinkFile(const std::string& from, const std::string& to, const IOOptions& options,
-                    Debug* debug) override;
-  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
-                      Debug* debug) override;
-  IOStatus CreateDir(const std::string& path, const IOOptions& options, Debug* debug) override;
-  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options,
-                              Debug* debug) override;
-  IOStatus DeleteDir(const std::string& path, const IOOptions& options, Debug* debug) override;
-  IOStatus LockFile(const std::string& path, const IOOptions& options, rocksdb::FileLock** lock,
-                    Debug* debug) override;
-  IOStatus UnlockFile(rocksdb::FileLock* lock, const IOOptions& options, Debug* debug) override;
-
  private:
+  class Operations;  // Overrides the operations of FileSystem.
+
   // A pinned directory or lock file.
   struct Held {
     std::shared_ptr<const Descriptor> descriptor = nullptr;  // Null if nothing was at the path.
@@ -135,9 +75,10 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   // Whether an operation concerns a directory's entry in its parent, or its content.
   enum class Part { kEntry, kContent };
 
+  PinnedDirectory() : FileSystemWrapper(FileSystem::Default()) {}
+
   static std::optional<Held> Hold(const std::string& path, int flags);
   PinnedPath Resolve(const std::string& path, Part part = Part::kEntry);
-  IOStatus Write(const std::string& path, const std::function<IOStatus(const PinnedPath&)>& write);
   // These record that kvd itself created or removed a directory. Hold the mutex across both the
   // change and the call, so that FindChange does not report the change.
   void OnCreated(const PinnedPath& directory) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_);
@@ -152,9 +93,6 @@ class PinnedDirectory final : public rocksdb::FileSystemWrapper {
   std::atomic<bool> has_unlocked_data_ = false;  // Pin found data, and the lock isn't taken yet.
   Mutex mutex_;
   std::map<std::string, Held> pins_ ABSL_GUARDED_BY(mutex_);  // Keyed by the original path.
-  // Keeps the directory descriptor of each lock open. RocksDB identifies a lock by its path, which
-  // contains the descriptor number, so that number must not be reused while the lock is held.
-  std::map<rocksdb::FileLock*, PinnedPath> locks_ ABSL_GUARDED_BY(mutex_);
 };
 
 // The instance that WatchedDisk() wraps. Never destroyed.

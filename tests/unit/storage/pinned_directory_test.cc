@@ -36,7 +36,7 @@ struct PinnedMember {
   const TemporaryDirectory folder;
   const std::string data = folder.path("data");
   const std::string other = folder.path("other");
-  const std::shared_ptr<PinnedDirectory> pinned = std::make_shared<PinnedDirectory>();
+  const std::shared_ptr<PinnedDirectory> pinned = PinnedDirectory::Make();
   const std::unique_ptr<rocksdb::Env> env = rocksdb::NewCompositeEnv(pinned);
   rocksdb::FileLock* lock = nullptr;
   std::string reported;
@@ -111,11 +111,11 @@ TEST_CASE("an emptied directory stays empty") {
 TEST_CASE("a backup that is deleted before its first start counts as an emptied directory") {
   const TemporaryDirectory folder;
   std::filesystem::create_directory(folder.path("restore"));
-  PinnedDirectory pinned;
-  pinned.Pin(folder.path(), folder.path(), [](const std::string&) {});
-  CHECK_FALSE(pinned.WasEmptied());
+  const std::shared_ptr<PinnedDirectory> pinned = PinnedDirectory::Make();
+  pinned->Pin(folder.path(), folder.path(), [](const std::string&) {});
+  CHECK_FALSE(pinned->WasEmptied());
   std::filesystem::remove(folder.path("restore"));
-  CHECK(pinned.WasEmptied());
+  CHECK(pinned->WasEmptied());
 }
 
 }  // namespace

@@ -13,7 +13,6 @@
 #include "absl/status/statusor.h"
 #include "storage/disk/files.h"
 #include "storage/snapshot/snapshot.h"
-#include "storage/snapshot/snapshot_reader.h"
 
 namespace kv {
 

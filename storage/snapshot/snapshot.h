@@ -8,18 +8,17 @@
 
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/entry.h"
+#include "storage/disk/checked_file.h"
 #include "storage/disk/files.h"
-
-namespace rocksdb {
-class Env;
-}
 
 namespace kv {
 
@@ -71,6 +70,24 @@ absl::Status PlaceSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const st
 // Copies the snapshot's database to the new directory `target`, durably. Uses hard links for files
 // that never change, if the file system supports them. The snapshot stays unchanged.
 absl::Status LinkSnapshot(rocksdb::Env* env, const Snapshot& snapshot, const std::string& target);
+
+// Reads a snapshot's files as a stream of chunks. Blocks on disk I/O. Not thread-safe, but
+// successive calls may come from different threads.
+class SnapshotReader {
+ public:
+  SnapshotReader(rocksdb::Env* env, Snapshot snapshot)
+      : env_(env), snapshot_(std::move(snapshot)) {}
+
+  // Returns the next bytes, in the order of the manifest: at most 1 MiB, from one file.
+  // Returns "" at the end, and DataLoss if a file no longer matches the manifest.
+  absl::StatusOr<std::string> Next();
+
+ private:
+  rocksdb::Env* const env_;
+  const Snapshot snapshot_;
+  size_t file_ = 0;
+  std::optional<CheckedFile> open_;
+};
 
 inline constexpr std::string_view kManifestName = "MANIFEST.kvd";
 

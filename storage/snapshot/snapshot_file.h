@@ -19,7 +19,6 @@
 #include "storage/disk/files.h"
 #include "storage/mvcc/keys.h"
 #include "storage/snapshot/snapshot.h"
-#include "storage/snapshot/snapshot_reader.h"
 
 namespace kv {
 

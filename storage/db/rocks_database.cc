@@ -390,8 +390,7 @@ struct OpenDatabase {
 // successful retry after a failed sync proves nothing; the process must terminate.
 class BackgroundErrors : public rocksdb::EventListener {
  public:
-  BackgroundErrors(OpenDatabase& open, std::function<void(const absl::Status&)> report)
-      : open_(open), report_(std::move(report)) {}
+  explicit BackgroundErrors(OpenDatabase& open) : open_(open) {}
 
   void OnCompactionCompleted(rocksdb::DB*, const rocksdb::CompactionJobInfo& job) override {
     if (ShowsCorruption(job.status)) open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
@@ -407,9 +406,10 @@ class BackgroundErrors : public rocksdb::EventListener {
       *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
       return;
     }
-    if (reported_.exchange(true) || !report_) return;
-    report_(FromRocks(*error, fmt::format("a background write to the database failed (reason {})",
-                                          static_cast<int>(reason))));
+    const auto& report = open_.configured.on_background_error;
+    if (reported_.exchange(true) || !report) return;
+    report(FromRocks(*error, fmt::format("a background write to the database failed (reason {})",
+                                         static_cast<int>(reason))));
   }
 
   // Disables auto recovery. RocksDB would flush once the disk has space again, even if
@@ -421,7 +421,6 @@ class BackgroundErrors : public rocksdb::EventListener {
 
  private:
   OpenDatabase& open_;
-  const std::function<void(const absl::Status&)> report_;
   std::atomic<bool> reported_ = false;
 };
 
@@ -441,7 +440,7 @@ rocksdb::Status Open(OpenDatabase& open) {
   const rocksdb::BlockBasedTableOptions table = TableOptions(options);
   rocksdb::Options rocks = RocksOptions(&open.env, options, table);
   rocks.create_if_missing = !options.read_only;
-  rocks.listeners.push_back(std::make_shared<BackgroundErrors>(open, options.on_background_error));
+  rocks.listeners.push_back(std::make_shared<BackgroundErrors>(open));
   std::vector<rocksdb::ColumnFamilyDescriptor> families = {
       {rocksdb::kDefaultColumnFamilyName, rocks}};
   if (!options.write_ahead_log) families.emplace_back(kHistoryFamily, HistoryOptions(rocks, table));
@@ -756,8 +755,8 @@ class RocksScrubPass : public ScrubPass {
 
 class RocksDatabase : public Database {
  public:
-  RocksDatabase(std::shared_ptr<OpenDatabase> open, rocksdb::Env* env, bool write_ahead_log)
-      : open_(std::move(open)), env_(env), write_ahead_log_(write_ahead_log) {}
+  RocksDatabase(std::shared_ptr<OpenDatabase> open, rocksdb::Env* env)
+      : open_(std::move(open)), env_(env) {}
   ~RocksDatabase() override { open_->Close(); }
 
   absl::StatusOr<std::optional<std::string>> Get(std::string_view key) const override {
@@ -932,13 +931,8 @@ class RocksDatabase : public Database {
   uint64_t SizeOnDisk() const override {
     uint64_t bytes = Property(rocksdb::DB::Properties::kLiveSstFilesSize) +
                      Property(rocksdb::DB::Properties::kLiveBlobFileSize);
-    const absl::StatusOr<std::vector<std::string>> names = ListDirectory(env_, open_->path);
-    if (!names.ok()) return bytes;
-    for (const std::string& name : *names) {
-      uint64_t size = 0;
-      if (name.ends_with(".log") && env_->GetFileSize(open_->path + "/" + name, &size).ok()) {
-        bytes += size;
-      }
+    for (const auto& name : ListDirectory(env_, open_->path).value_or(std::vector<std::string>())) {
+      if (name.ends_with(".log")) bytes += FileBytes(env_, open_->path + "/" + name).value_or(0);
     }
     return bytes;
   }
@@ -1026,7 +1020,7 @@ class RocksDatabase : public Database {
 
   const std::shared_ptr<OpenDatabase> open_;
   rocksdb::Env* const env_;
-  const bool write_ahead_log_;
+  const bool write_ahead_log_ = open_->configured.write_ahead_log;
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
   bool had_huge_key_ = false;
 };
@@ -1052,11 +1046,9 @@ absl::Status DescribeOpenFailure(rocksdb::Env* env, const std::string& path,
   const auto mentions = [&text](std::string_view words) { return text.find(words) != text.npos; };
   const DiskErrorType type = TypeOfRocksError(status);
   if (status.IsNoSpace()) {
-    return DiskError(
-        ResourceExhausted(
-            "cannot open the database {}: disk full; free some space and restart kvd ({})", path,
-            text),
-        type);
+    const absl::Status full = ResourceExhausted(
+        "cannot open the database {}: disk full; free some space and restart kvd ({})", path, text);
+    return DiskError(full, type);
   }
   if (status.IsIOError() && type == DiskErrorType::kOther &&
       (mentions("lock hold by") || mentions("While lock file"))) {
@@ -1087,8 +1079,7 @@ absl::Status CheckPresence(rocksdb::Env* env, const std::string& path, bool crea
     ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(env, path));
     for (const std::string& name : names) {
       if (!IsDataFile(name) && !name.ends_with(".log")) continue;
-      uint64_t size = 0;
-      if (!env->GetFileSize(fmt::format("{}/{}", path, name), &size).ok() || size == 0) continue;
+      if (FileBytes(env, fmt::format("{}/{}", path, name)).value_or(0) == 0) continue;
       return DataLoss("the database {} is corrupt: it contains {}, but its CURRENT file is missing",
                       path, name);
     }
@@ -1173,7 +1164,7 @@ absl::StatusOr<std::unique_ptr<Database>> OpenRocksDatabase(rocksdb::Env* env,
   }
   const rocksdb::Status status = Open(*open);
   if (!status.ok()) return DescribeOpenFailure(env, path, status);
-  return std::make_unique<RocksDatabase>(std::move(open), env, options.write_ahead_log);
+  return std::make_unique<RocksDatabase>(std::move(open), env);
 }
 
 }  // namespace kv

@@ -269,21 +269,19 @@ uint64_t RecordBytes(std::string_view head) {
 
 absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kind,
                                     std::string_view origin, uint32_t known_format) {
+  const auto corrupt = [origin](std::string_view how) {
+    return DataLoss("{} is corrupt: {}; replace it with an intact copy", origin, how);
+  };
   if (bytes.size() < kFrameBytes) {
-    return DataLoss(
-        "{} is corrupt: {} bytes is too short for a \"{}\" file; replace it with an intact copy",
-        origin, bytes.size(), kind);
+    return corrupt(fmt::format("{} bytes is too short for a \"{}\" file", bytes.size(), kind));
   }
-  ByteReader tail(bytes.substr(bytes.size() - sizeof(uint32_t)));
-  const uint32_t stored = tail.U32();
-  const uint32_t computed = Crc32c(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
+  const std::string_view content = bytes.substr(0, bytes.size() - sizeof(uint32_t));
+  const uint32_t stored = ByteReader(bytes.substr(content.size())).U32();
+  const uint32_t computed = Crc32c(content);
   if (stored != computed) {
-    return DataLoss(
-        "{} is corrupt: checksum mismatch: got {:08x}, expected {:08x}; replace it with an intact "
-        "copy",
-        origin, computed, stored);
+    return corrupt(fmt::format("checksum mismatch: got {:08x}, expected {:08x}", computed, stored));
   }
-  ByteReader reader(bytes.substr(0, bytes.size() - sizeof(uint32_t)));
+  ByteReader reader(content);
   std::string found(reader.Take(kKindBytes));
   while (!found.empty() && found.back() == '\0') found.pop_back();
   if (reader.Take(kMagic.size()) != kMagic) {
@@ -293,11 +291,7 @@ absl::StatusOr<Record> DecodeRecord(std::string_view bytes, std::string_view kin
   record.format = reader.U32();
   record.minimum_reader = reader.U32();
   record.body = std::string(reader.Bytes());
-  if (!reader.AtEnd()) {
-    return DataLoss(
-        "{} is corrupt: its length does not match its content; replace it with an intact copy",
-        origin);
-  }
+  if (!reader.AtEnd()) return corrupt("its length does not match its content");
   if (found != kind) {
     return FailedPrecondition(
         "{} has file type \"{}\", expected \"{}\"; replace it with the correct file", origin, found,
@@ -321,8 +315,7 @@ absl::StatusOr<std::optional<Record>> ReadRecord(rocksdb::Env* env, const std::s
   RETURN_IF_ERROR(SyncDirectory(env, ParentDirectory(path)));
   ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadFile(env, path));
   if (!bytes) return std::nullopt;
-  ASSIGN_OR_RETURN(Record record, DecodeRecord(*bytes, kind, path));
-  return record;
+  return DecodeRecord(*bytes, kind, path);
 }
 
 absl::Status WriteRecord(rocksdb::Env* env, const std::string& path, const Record& record) {

@@ -156,9 +156,7 @@ absl::Status LogWatermark::Read() {
 absl::Status LogWatermark::Create() {
   // Fill both slots. As in Write, sequence number n goes to slot n % 2.
   sequence_ = 2;
-  std::string bytes = EncodeSlot(mark_, 2);
-  bytes += EncodeSlot(mark_, 1);
-  return WriteFileAtomically(env_, path_, bytes);
+  return WriteFileAtomically(env_, path_, EncodeSlot(mark_, 2) + EncodeSlot(mark_, 1));
 }
 
 absl::Status LogWatermark::Check(const LogStore::Contents& contents) const {

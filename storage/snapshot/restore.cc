@@ -13,18 +13,12 @@ namespace kv {
 namespace {
 
 constexpr std::string_view kRestoreKind = "kvd restore";
-constexpr std::string_view kDirectory = "restore";
-constexpr std::string_view kWanted = "restore.wanted";
 
-std::string DirectoryIn(const std::string& data_dir) {
-  return fmt::format("{}/{}", data_dir, kDirectory);
-}
+std::string DirectoryIn(const std::string& data_dir) { return data_dir + "/restore"; }
 std::string UnfinishedIn(const std::string& data_dir) {
   return fmt::format("{}/{}", data_dir, kUnfinishedRestore);
 }
-std::string WantedIn(const std::string& data_dir) {
-  return fmt::format("{}/{}", data_dir, kWanted);
-}
+std::string WantedIn(const std::string& data_dir) { return data_dir + "/restore.wanted"; }
 std::string OptionsFileIn(const std::string& restore) { return restore + "/ORDER"; }
 std::string SnapshotIn(const std::string& restore) { return restore + "/snapshot"; }
 
@@ -201,9 +195,8 @@ absl::StatusOr<std::string> BeginRestore(rocksdb::Env* env, const std::string& d
 absl::Status FinishRestore(rocksdb::Env* env, const std::string& data_dir,
                            const RestoreOptions& options) {
   const std::string unfinished = UnfinishedIn(data_dir);
-  const std::string restore = DirectoryIn(data_dir);
   RETURN_IF_ERROR(WriteRecord(env, OptionsFileIn(unfinished), Encode(options)));
-  return Rename(env, unfinished, restore);
+  return Rename(env, unfinished, DirectoryIn(data_dir));
 }
 
 absl::StatusOr<std::optional<PendingRestore>> FindRestore(rocksdb::Env* env,
@@ -232,12 +225,11 @@ std::string RestoreConflictMessage(const std::string& data_dir) {
 
 absl::Status RemoveRestore(rocksdb::Env* env, const std::string& data_dir) {
   RETURN_IF_ERROR(RemoveDirectory(env, UnfinishedIn(data_dir)));
-  ASSIGN_OR_RETURN(const bool requested, FileExists(env, WantedIn(data_dir)));
-  if (requested) RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
+  RETURN_IF_ERROR(RemoveFile(env, WantedIn(data_dir)));
   ASSIGN_OR_RETURN(const bool exists, FileExists(env, DirectoryIn(data_dir)));
   if (!exists) return absl::OkStatus();
   // Rename first, because a half-deleted restore/ would look like a pending but corrupt restore.
-  const std::string used = fmt::format("{}/{}{}", data_dir, kRemovedPrefix, kDirectory);
+  const std::string used = fmt::format("{}/{}restore", data_dir, kRemovedPrefix);
   RETURN_IF_ERROR(RemoveDirectory(env, used));
   RETURN_IF_ERROR(Rename(env, DirectoryIn(data_dir), used));
   return RemoveDirectory(env, used);

@@ -110,9 +110,7 @@ absl::StatusOr<SnapshotManifest> DecodeManifest(std::string_view bytes) {
 absl::StatusOr<Snapshot> WriteManifest(rocksdb::Env* env, const std::string& path,
                                        Position position, std::string members,
                                        Checksums checksums) {
-  Snapshot snapshot{.path = path, .manifest = {}};
-  snapshot.manifest.position = position;
-  snapshot.manifest.members = std::move(members);
+  Snapshot snapshot{.path = path, .manifest = {position, std::move(members), {}}};
   ASSIGN_OR_RETURN(const std::vector<std::string> names, DatabaseFiles(env, path));
   ASSIGN_OR_RETURN(const std::vector<ExpectedFile> files, ListExpectedFiles(env, path, names));
   for (const ExpectedFile& written : files) {

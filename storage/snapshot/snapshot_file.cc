@@ -1,7 +1,5 @@
 #include "storage/snapshot/snapshot_file.h"
 
-#include <rocksdb/env.h>
-
 #include <algorithm>
 #include <utility>
 
@@ -77,8 +75,9 @@ absl::StatusOr<SnapshotFileHeader> DecodeFileHeader(std::string_view bytes,
 }
 
 // Reads the header and checks it against the file's size. Stores the raw header in `bytes`.
-absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, const std::string& path,
-                                              uint64_t content_bytes, std::string& bytes) {
+absl::StatusOr<SnapshotFileHeader> TakeHeader(InputFile& input, uint64_t content_bytes,
+                                              std::string& bytes) {
+  const std::string& path = input.path();
   ASSIGN_OR_RETURN(bytes, input.Take(std::min<uint64_t>(content_bytes, kRecordHeadBytes)));
   if (!bytes.starts_with(kSnapshotFileKind)) {
     return NotASnapshotFile(path, "it does not start with a backup header");
@@ -232,7 +231,7 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
   InputFile input(env, path);
   // Check the header before the SHA-256, so that a file of another type is not reported as corrupt.
   std::string header_bytes;
-  absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, path, content_bytes, header_bytes);
+  absl::StatusOr<SnapshotFileHeader> header = TakeHeader(input, content_bytes, header_bytes);
   if (absl::IsFailedPrecondition(header.status())) return header.status();
   std::string sha256;
   if (check == CheckSha256::kYes || target.empty()) {

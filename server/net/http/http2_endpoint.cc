@@ -248,13 +248,8 @@ Http2Endpoint::Http2Endpoint(Owner* owner, const Options& options)
     nghttp2_option_set_max_settings(option, 32);
     nghttp2_option_set_stream_reset_rate_limit(option, uint64_t{1} << 32, uint64_t{1} << 32);
   }
-  if (options.is_client) {
-    KV_CHECK(nghttp2_session_client_new2(&session_, Callbacks::Table(), this, option) == 0,
-             kNoMemory);
-  } else {
-    KV_CHECK(nghttp2_session_server_new2(&session_, Callbacks::Table(), this, option) == 0,
-             kNoMemory);
-  }
+  const auto create = options.is_client ? nghttp2_session_client_new2 : nghttp2_session_server_new2;
+  KV_CHECK(create(&session_, Callbacks::Table(), this, option) == 0, kNoMemory);
   nghttp2_option_del(option);
   const std::array<nghttp2_settings_entry, 3> settings = {
       {{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, options.streams_max},
@@ -334,7 +329,6 @@ bool Http2Endpoint::FillOutput(std::string& output, size_t room) {
   return nghttp2_session_send(session_) == 0;
 }
 
-// A result of true also uses up one of the frames that this round may write.
 bool Http2Endpoint::HasRoomFor(size_t bytes) {
   const bool fits = output_->empty() || output_->size() + bytes <= room_;
   if (!fits || frames_left_ <= 0) return false;

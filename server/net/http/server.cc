@@ -5,7 +5,6 @@
 
 #include "base/status.h"
 #include "server/net/http/client_memory.h"
-#include "server/net/http/connection.h"
 #include "server/net/http/listen_url.h"
 #include "server/net/http/loop.h"
 

@@ -157,7 +157,6 @@ void Handshaker::RunNext() {
     run_posted_ = false;
     return;
   }
-  run_posted_ = true;
   loop_->Post([this] { RunNext(); });
   const auto found = open_.find(ready_.Pop());
   if (found == open_.end()) return;

@@ -42,16 +42,16 @@ void BootstrapDriver::Start() {
   std::vector<std::string> others;
   for (const cluster::ListedMember& peer : bootstrap_.peers()) others.push_back(peer.name);
   if (config.discovery) {
-    context_.Info("not a member yet; looking for the others");
+    context_.Info("not a member yet; looking for peers");
   } else if (cluster_exists_ && disk_.backup().empty()) {
-    context_.Info(fmt::format(
-        "asking the cluster for the record that was added for this member: peer-urls={} members={}",
-        fmt::join(disk_.peer_urls(), ","), fmt::join(others, ",")));
+    context_.Info(
+        fmt::format("joining the existing cluster as an added member: peer-urls={} members={}",
+                    fmt::join(disk_.peer_urls(), ","), fmt::join(others, ",")));
   } else if (!others.empty()) {
-    context_.Info(fmt::format(
-        "no cluster yet; founding one once all members of --initial-cluster answer: others={} "
-        "coordinator={}",
-        fmt::join(others, ","), config.initial_cluster.front().name));
+    context_.Info(
+        fmt::format("no cluster yet; bootstrapping once all members in --initial-cluster respond: "
+                    "others={} coordinator={}",
+                    fmt::join(others, ","), config.initial_cluster.front().name));
   }
   Tick();
 }
@@ -161,8 +161,7 @@ void BootstrapDriver::ReadPlatform(const Bootstrap::Output& output) {
     cluster::ReadNames(config.names, on_read(&reading_names_, &Bootstrap::OnNames));
   }
   if (output.read_desired && config.desired == nullptr) {
-    CarryOut(
-        bootstrap_.OnDesiredCount({.reason = "no source of the number of members is configured"}));
+    CarryOut(bootstrap_.OnDesiredCount({.reason = "no source for it is configured"}));
   } else if (output.read_desired && !reading_desired_) {
     reading_desired_ = true;
     config.desired->Read(on_read(&reading_desired_, &Bootstrap::OnDesiredCount));
@@ -175,8 +174,8 @@ void BootstrapDriver::Forget(uint64_t cluster_id, Forgotten done) {
   Bootstrap::Output output = bootstrap_.OnForgetRequest(cluster_id);
   if (!output.verdict.ok()) return std::move(done)(output.verdict);
   context_.Warn(
-      fmt::format("an operator gives up cluster {:x}, whose disks are all lost: blank "
-                  "disks may found a new one",
+      fmt::format("abandoning lost cluster {:x} at an operator's request; empty members may now "
+                  "bootstrap a new cluster",
                   cluster_id));
   forget_done_ = std::move(done);
   CarryOut(std::move(output));

@@ -111,7 +111,7 @@ absl::StatusOr<bool> DataDirectory::TryLock() {
   lock_ = nullptr;
   if (IsLockedByOther(locked)) return false;
   return FromRocks(locked, fmt::format("cannot lock {}; check the directory's owner and "
-                                       "permissions, and that its file system has locks",
+                                       "permissions, and that its file system supports locking",
                                        path));
 }
 
@@ -148,8 +148,8 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
       !std::ranges::equal(peer_urls_, identity_.published_urls, {}, WithoutScheme, WithoutScheme)) {
     peer_urls_ = identity_.published_urls;
     context_.Info(
-        fmt::format("keeping the peer URLs of the last start, because "
-                    "--initial-advertise-peer-urls is not set: peer-urls={}",
+        fmt::format("keeping the previous peer URLs because --initial-advertise-peer-urls is not "
+                    "set: peer-urls={}",
                     fmt::join(peer_urls_, ",")));
   }
   // An initial member's log has no member list until the first membership change or log compaction,
@@ -162,10 +162,10 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
                      ancestors_, identity_);
   context_.network.SetReplacedUrls(identity_.replaced_urls);
   if (identity_.replaced_urls.size() > facts.identity.replaced_urls.size()) {
-    context_.Warn(fmt::format(
-        "the settings give new addresses to this member and to others, so it no longer connects to "
-        "the old ones: {}",
-        fmt::join(identity_.replaced_urls, ",")));
+    context_.Warn(
+        fmt::format("this member and its peers have new addresses, so it no longer connects to the "
+                    "old ones: {}",
+                    fmt::join(identity_.replaced_urls, ",")));
   }
   if (plan.removes_restore) RETURN_IF_ERROR(RemoveRestore(env_, storage_.data_dir));
   ++identity_.boot_epoch;
@@ -198,7 +198,7 @@ absl::StatusOr<MemberData> DataDirectory::Open(LogAccess access) {
   log_summary_ = data.Summary();
   ancestors_ = cluster::DecodeAncestors(data.machine->store().Ancestors());
   data.stored.first_start = identity_.boot_epoch == 1;
-  context_.Info(fmt::format("log and state are open: log={} term={} state={} took={}ms",
+  context_.Info(fmt::format("opened the log and state: log={} term={} state={} took={}ms",
                             log_summary_->last().index(), log_summary_->term(), data.stored.applied,
                             absl::ToInt64Milliseconds(context_.runtime.Uptime() - begun)));
   return data;
@@ -300,12 +300,12 @@ absl::StatusOr<bool> DataDirectory::StageBackup(const RestoreSettings& restore,
   if (!backup.ok()) {
     RemoveRestore(env_, storage_.data_dir).IgnoreError();  // Don't block a later start.
     return FailedPrecondition(
-        "the cluster cannot begin with the backup {}: {}; kvd tries again. If the error stays, "
-        "name a good one, and start this member again",
+        "cannot restore the backup {}: {}; retrying. If the error persists, choose another backup "
+        "and restart this member",
         source, Message(backup.status()));
   }
   for (const std::string& warning : backup->warnings) context_.Warn(warning);
-  context_.Info(fmt::format("beginning with a backup of {}: path={} revision={}",
+  context_.Info(fmt::format("restoring a backup of {}: path={} revision={}",
                             OriginOf(backup->header.cluster_id), source, backup->header.revision));
   return true;
 }
@@ -357,7 +357,7 @@ DatabaseOptions DataDirectory::LogOptions() {
           .create_if_missing = false,
           .on_background_error =
               [this](const absl::Status& status) {
-                context_.Fail(Annotate(status, "the log cannot be written: {}", Message(status)));
+                context_.Fail(Annotate(status, "cannot write the log: {}", Message(status)));
               },
           .on_corruption =
               OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogCorruption, this))};
@@ -379,7 +379,7 @@ KvStateMachineOptions DataDirectory::MachineOptions() {
                      .post = std::bind_front(&Executor::Post, context_.read_ahead.get())},
       .on_background_error =
           [this](const absl::Status& status) {
-            const auto error = Annotate(status, "the state cannot be written: {}", Message(status));
+            const auto error = Annotate(status, "cannot write the state: {}", Message(status));
             // Only warn if the flush during a clean shutdown fails, because the log still has all
             // entries.
             context_.phase() == NodePhase::kStopping ? context_.Warn(Message(error))
@@ -401,7 +401,7 @@ void DataDirectory::LoadRepairRecord(const repair::RepairRecord& stored) {
   context_.handle->Post(repair_record_changed_);
   if (repair_record_.corrupt()) {
     context_.Warn(
-        "damaged disk, found before this start: " +
+        "disk corruption found before the last restart: " +
         (log_corrupt() ? repair_record_.log_corruption : repair_record_.state_corruption).text);
   }
   // Don't carry over a transient I/O error from the previous run, because it may have cleared;
@@ -421,12 +421,12 @@ void DataDirectory::UpdateRepairRecord(repair::RepairRecord next) {
        {&repair::RepairRecord::log_corruption, &repair::RepairRecord::state_corruption}) {
     const DiskErrorReport& finding = next.*part;
     if (!finding.empty() && finding != repair_record_.*part)
-      context_.Warn("damaged disk: " + finding.text);
+      context_.Warn("disk corruption: " + finding.text);
   }
   if (next.last_repair != repair_record_.last_repair) {
-    context_.Warn("repair: the damaged files are replaced; check the disk");
+    context_.Warn("repair: replaced the corrupt files; check the disk");
   } else if (!next.corrupt()) {
-    context_.Info("repair: this member counts as sound again");
+    context_.Info("repair: this member is healthy again");
   }
   repair_record_ = std::move(next);
   corruption_confirmed_ = false;
@@ -507,33 +507,32 @@ void DataDirectory::RemoveCorruptFilesIfLowOnSpace() {
   const bool low_on_space = disk && disk->free <= 2 * disk->used;
   if (!low_on_space) return;
   if (!RemoveDirectory(env_, path).ok()) return;
-  context_.Info(fmt::format("repair: deleted {}, because the disk is short of space", path));
+  context_.Info(fmt::format("repair: deleted {} because the disk is low on space", path));
 }
 
 // Retiring the member.
 
 void DataDirectory::RetireAsRemoved() {
   COVER("node.ends_as_removed");
-  RetireAs(
-      cluster::State::kRemoved,
-      fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it will "
-                  "not start again {}{}",
-                  identity_.member_id, identity_.cluster_id,
-                  config_.discovery ? "as this one in " : "from ", storage_.data_dir));
+  RetireAs(cluster::State::kRemoved,
+           fmt::format("this member was removed from its cluster: member={:x} cluster={:x}; it "
+                       "cannot restart {}{}",
+                       identity_.member_id, identity_.cluster_id,
+                       config_.discovery ? "under this ID from " : "from ", storage_.data_dir));
 }
 
 void DataDirectory::RetireAsStale(std::string_view evidence) {
   COVER("node.ends_as_stale");
   RetireAs(cluster::State::kStale,
-           fmt::format("this disk is older than what its member acknowledged: {}; {}", evidence,
+           fmt::format("the data directory is missing acknowledged writes: {}; {}", evidence,
                        StaleNextStep(identity_, config_, storage_)));
 }
 
 void DataDirectory::RetireAsCorrupt() {
   if (identity_.state != cluster::State::kMember) return;
   COVER("repair.running_member_gives_up_its_id");
-  std::string message =
-      fmt::format("damaged disk: member {:x} never votes again; kvd restarts", identity_.member_id);
+  std::string message = fmt::format("disk corruption: member {:x} must not vote again; restarting",
+                                    identity_.member_id);
   RecordRetirement(cluster::State::kStale, message);
   context_.process.Restart(message);
 }
@@ -546,7 +545,7 @@ void DataDirectory::SetSupersededBy(uint64_t by) {
 
 std::string DataDirectory::GiveUpForSuccessor() {
   std::string message = fmt::format(
-      "cluster {:x} was given up, and cluster {:x} replaces it: this member stops; {}",
+      "cluster {:x} was replaced by cluster {:x}, so this member is stopping; {}",
       identity_.cluster_id, identity_.superseded_by, StaleNextStep(identity_, config_, storage_));
   RecordRetirement(cluster::State::kStale, message);
   return message;
@@ -566,7 +565,7 @@ bool DataDirectory::RecordRetirement(cluster::State state, std::string& message)
   if (state == cluster::State::kRemoved && env_->FileExists(Path("identity")).IsNotFound())
     return true;  // `kubeadm reset` has emptied the directory.
   const absl::Status written = Write(identity_);
-  if (!written.ok()) message += fmt::format(" (which could not be recorded: {})", Message(written));
+  if (!written.ok()) message += fmt::format(" (cannot record this on disk: {})", Message(written));
   return written.ok();
 }
 
@@ -606,7 +605,7 @@ void DataDirectory::RemoveOldCopies() {
     // Capture the context instead of `this`, because the task may outlive this object.
     context_.work->Post([context = &context_, path = Path(name)] {
       const absl::Status removed = RemoveDirectory(context->env, path);
-      context->Info(fmt::format("deleted the old data of this disk: path={}{}", path,
+      context->Info(fmt::format("deleted the former member's data: path={}{}", path,
                                 removed.ok() ? "" : fmt::format(" failed={}", Message(removed))));
     });
   }

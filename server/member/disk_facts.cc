@@ -52,9 +52,10 @@ absl::Status InspectIdentity(rocksdb::Env* env, const MemberOptions& member,
       LogWatermark::ReadOwner(env, storage.Path(kWatermarkFile));
   if (IsTransientDiskError(owner.status())) return owner.status();
   if (!owner.ok()) {
-    return WithTagsOf(read.status(),
-                      FailedPrecondition("{}, and the log does not name its member either; {}",
-                                         Message(read.status()), kReplaceMemberStep));
+    return WithTagsOf(
+        read.status(),
+        FailedPrecondition("{}, and the member ID cannot be recovered from the log; {}",
+                           Message(read.status()), kReplaceMemberStep));
   }
   facts.identity = facts.identity.Joined(member.name, owner->cluster_id, owner->member_id);
   facts.identity.initialized = true;
@@ -116,7 +117,7 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
   // retries. If we went on, the next write would erase the rejected requests in this file.
   if (force.cluster_id != 0 && IsTransientDiskError(rejected_requests.status())) {
     return Annotate(rejected_requests.status(),
-                    "{}; if only this file stays unreadable, remove --force-new-cluster",
+                    "{}; if only this file remains unreadable, remove --force-new-cluster",
                     Message(rejected_requests.status()));
   }
   // If the file can't be read, assume that it lists the current --force-new-cluster value as
@@ -190,8 +191,8 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
   const raft::Members members = (*machine)->members();
   if (identity.record && data.state_error.ok() && !members.IsMember(id) && !members.IsRemoved(id)) {
     data.state_error = FailedPrecondition(
-        "{} holds the state of a cluster that does not know member {:x}; it "
-        "is from another disk: restore the right one, or replace the member",
+        "{} belongs to a cluster without member {:x}, so it came from another disk; restore the "
+        "correct directory, or replace the member",
         state.data_dir, id);
     return data;
   }

@@ -44,7 +44,7 @@ PeerCompletion DecodeFor(Membership::Answered done) {
         if (!bytes.ok()) return std::move(done)(absl::UnavailableError(bytes.status().message()));
         const std::optional<MemberResponse> answer = ParseMessage<MemberResponse>(*bytes);
         if (!answer)
-          return std::move(done)(absl::InvalidArgumentError("the leader's answer is malformed"));
+          return std::move(done)(absl::InvalidArgumentError("malformed response from the leader"));
         std::move(done)(answer->done() ? absl::OkStatus()
                                        : absl::FailedPreconditionError(answer->reason()));
       },
@@ -229,11 +229,11 @@ void Membership::OnCallerStatus(const PeerStatuses& seen) {
   if (std::ranges::any_of(ListedPeers(context_.config, {caller}), has_url))
     return disk_.RetireAsStale(evidence);
   if (!quarantine_log_limit_.Allow(context_.runtime.Uptime())) return;
-  context_.Warn(fmt::format(
-      "this disk may be an old copy: {}. kvd keeps serving, because that answer came from {}, "
-      "which its settings don't list. If that is one of your members, add it to --join and "
-      "restart this member",
-      evidence, url));
+  context_.Warn(
+      fmt::format("the data directory may be an old copy: {}. kvd keeps serving, because that "
+                  "response came from {}, which is not a configured peer. If that is one of your "
+                  "members, add it to --join and restart this member",
+                  evidence, url));
 }
 
 void Membership::OnUnconfirmedStatus(const PeerStatuses& seen) {
@@ -242,9 +242,9 @@ void Membership::OnUnconfirmedStatus(const PeerStatuses& seen) {
   if (!context_.active() || unconfirmed_.members.empty()) return;
   if (quarantine_log_limit_.Allow(context_.runtime.Uptime())) {
     context_.Warn(fmt::format(
-        "not replicating to {} until it answers and confirms that this disk is not an old copy; "
-        "start it, or remove it with \"kvctl member remove\". If it runs at a new peer URL, set "
-        "that with \"kvctl member update\"",
+        "not replicating to {} until it confirms that this data directory is not an old copy; "
+        "start it, or remove it with \"kvctl member remove\". If its peer URL has changed, set it "
+        "with \"kvctl member update\"",
         cluster::NameOf(replica_.Status().core.members, *unconfirmed_.members.begin())));
   }
   context_.After(kTickInterval, [this] { AskUnconfirmed(); });
@@ -377,9 +377,7 @@ void Membership::CarryOut(const cluster::BootstrapMarkerProtocol::Output& output
   if (marker_protocol_->formed()) return;
   context_.Report(cluster::State::kMember, {marker_protocol_->Waits()});
   if (!marker_log_limit_.Allow(context_.runtime.Uptime())) return;
-  context_.Info(
-      fmt::format("this process is a member, but does not serve clients yet; waiting for: {}",
-                  marker_protocol_->Waits()));
+  context_.Info(fmt::format("not serving clients yet; waiting for: {}", marker_protocol_->Waits()));
 }
 
 }  // namespace kv

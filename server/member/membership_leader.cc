@@ -87,7 +87,8 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   if (!Leads()) co_return NotLeading();
   // Delay joins until the bootstrap marker names this cluster. A new member would halt if the
   // marker still named a previous cluster.
-  if (!is_formed_()) co_return cluster::RetryJoin("the leader has yet to write the marker");
+  if (!is_formed_())
+    co_return cluster::RetryJoin("the leader has not written the bootstrap marker yet");
   const absl::Duration deadline = context_.runtime.Uptime() + timeout;
   // Do a linearizable read first, because the decision must see all membership changes so far.
   const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
@@ -106,7 +107,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   // A leader with corrupt data can't send snapshots, so it rejects joins. Otherwise a rejoining
   // member would move its old data aside and receive nothing to replace it.
   if (machine_.health() != raft::Health::kHealthy)
-    co_return cluster::RetryJoin("the leader's data is damaged");
+    co_return cluster::RetryJoin("the leader's data is corrupt");
   cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
                            .token_hash = self_.token_hash(),
                            .counted = CountSource() != nullptr,
@@ -129,12 +130,12 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
     answer.set_cluster_id(replica_.cluster_id());
     answer.set_member_id(decision.member_id);
     answer.set_members(raft::Encode(members));
-  } else if (decision.kind == cluster::JoinAnswer::REFUSED && refusal_log_limit_.Allow(now)) {
-    context_.Info(fmt::format("refused a process that asked to join: name={} reason={}",
+  } else if (decision.kind == cluster::JoinAnswer::REFUSED && rejection_log_limit_.Allow(now)) {
+    context_.Info(fmt::format("rejected a join request: name={} reason={}",
                               QuoteForLog(request.name()), QuoteForLog(decision.reason)));
   }
   if (!decision.change) co_return answer.SerializeAsString();
-  context_.Info(fmt::format("admitting a new disk: member={:x} name={} uuid={} version={}",
+  context_.Info(fmt::format("accepting a join request: member={:x} name={} uuid={} version={}",
                             decision.member_id, QuoteForLog(request.name()),
                             QuoteForLog(request.node_uuid()), QuoteForLog(request.version())));
   const absl::Duration time_left = std::max(deadline - now, absl::ZeroDuration());
@@ -143,7 +144,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
       [&](auto done) { replica_.ChangeMembers(*decision.change, time_left, std::move(done)); });
   if (result.error != ReplicaError::kNone) co_return cluster::RetryJoin(DescribeFailure(result));
   if (!result.members.IsMember(answer.member_id()))
-    co_return cluster::RetryJoin("the new member was removed again");
+    co_return cluster::RetryJoin("the new member has already been removed");
   answer.set_members(raft::Encode(result.members));
   co_return answer.SerializeAsString();
 }
@@ -157,7 +158,8 @@ void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion call
   if (!Leads()) return caller.Answer(NotLeading());
   const std::optional<MemberRecord> record = RecordOf(members, id);
   if (!record || record->node_uuid != request.node_uuid()) {
-    return caller.Answer(MemberAnswer(/*done=*/false, "no member has this disk"));
+    return caller.Answer(
+        MemberAnswer(/*done=*/false, "this data directory does not belong to any member"));
   }
   // The reconciler removes the member later, if the desired member count confirms the scale-down.
   // The caller keeps asking until then.
@@ -175,7 +177,8 @@ void MembershipLeader::OnRestartLockRequest(const MemberRequest& request, absl::
   wanted.set_member_id(request.member_id());
   wanted.set_boot_epoch(request.boot_epoch());
   wanted.set_unknown_reason(request.unknown_reason());
-  const auto [verdict, why_not] = leadership_->permits.DecideRequest(wanted, RestartLockFacts());
+  const auto [verdict, why_not] =
+      leadership_->restart_locks.DecideRequest(wanted, RestartLockFacts());
   // Only kRecord needs a log entry. The other verdicts can be answered immediately.
   if (verdict != cluster::RestartLockManager::Verdict::kRecord) {
     return caller.Answer(
@@ -200,10 +203,10 @@ cluster::RestartLockManager::Facts MembershipLeader::RestartLockFacts() const {
 }
 
 void MembershipLeader::RevokeOverdueRestartLock() {
-  const std::optional<RestartLock> overdue = leadership_->permits.Overdue(RestartLockFacts());
+  const std::optional<RestartLock> overdue = leadership_->restart_locks.Overdue(RestartLockFacts());
   if (!overdue || revoking_lock_) return;
   revoking_lock_ = true;
-  context_.Info(fmt::format("revoking the permit to stop: member={:x}", overdue->member_id()));
+  context_.Info(fmt::format("revoking the restart lock: member={:x}", overdue->member_id()));
   replica_.Propose(
       RestartLockCommand(*overdue, /*given_back=*/true), kLeaderTimeout,
       OnLoop(context_.handle, [this](const ProposalResult&) { revoking_lock_ = false; }),

@@ -56,7 +56,7 @@ class MembershipLeader {
     Term term = 0;
     cluster::Reconciler reconciler;
     absl::Duration acknowledged_recorded_at;  // When RecordAcknowledged last ran.
-    cluster::RestartLockManager permits{};
+    cluster::RestartLockManager restart_locks{};
     absl::Duration count_read_at = -absl::InfiniteDuration();
     std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
   };
@@ -90,7 +90,7 @@ class MembershipLeader {
   bool changing_members_ = false;
   bool revoking_lock_ = false;
   bool reading_count_ = false;
-  LogLimit refusal_log_limit_;
+  LogLimit rejection_log_limit_;
 };
 
 }  // namespace kv

@@ -194,8 +194,8 @@ void Node::OnSuperseded(uint64_t by) {
   if (!context_.active() || identity().state != cluster::State::kMember) return;
   disk_.SetSupersededBy(by);
   context_.SetWarnings({});
-  Halt(fmt::format("cluster {:x} was given up; checking whether cluster {:x} has all writes of "
-                   "this disk",
+  Halt(fmt::format("cluster {:x} was abandoned; checking whether cluster {:x} has all of this "
+                   "member's writes",
                    identity().cluster_id, by),
        [this] {
          context_.network.SetPeers({});
@@ -234,12 +234,13 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
       COVER("recovery.fork");
     }
     startup_.Halt(fmt::format(
-        "cluster {:x} was given up, and cluster {:x} replaces it. But {}. This member keeps its "
-        "data and serves no clients. Next: run \"kvctl recover plan\", and choose one history",
+        "cluster {:x} was replaced by cluster {:x}, but {}. This member keeps its data and does "
+        "not serve clients. Next: run \"kvctl recover plan\" and choose which history to keep",
         cluster_id, identity().superseded_by,
         successor != nullptr
-            ? "the history has forked: this disk may have writes that the new cluster lacks"
-            : "no member of the new cluster confirms that it has all writes of this disk"));
+            ? "the history has forked: this member may have writes that the new cluster lacks"
+            : "no member of the new cluster has confirmed that it has all of this member's "
+              "writes"));
     // If no successor responds, it may itself have been replaced by a restore, so read the current
     // cluster's ID from the bootstrap marker.
     if (successor == nullptr && context_.config.marker != nullptr) {
@@ -255,8 +256,8 @@ Task<> Node::AwaitSuccessor(Position base, std::vector<EntryPtr> entries) {
 // operator.
 absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
   if (cluster_id != identity().cluster_id) {
-    return FailedPrecondition("this disk belongs to cluster {:x}, not {:x}", identity().cluster_id,
-                              cluster_id);
+    return FailedPrecondition("this member belongs to cluster {:x}, not {:x}",
+                              identity().cluster_id, cluster_id);
   }
   if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
     return absl::OkStatus();
@@ -289,12 +290,11 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
     return std::move(done)();
   }
   if (!trusted) {
-    context_.Report(cluster::State::kMember,
-                    {"its state is damaged, and it waits for a sound copy"});
+    context_.Report(cluster::State::kMember, {"a healthy copy to replace its corrupt state"});
   } else if (replays) {
-    context_.Report(cluster::State::kMember, {"the replay of its log"});
+    context_.Report(cluster::State::kMember, {"log replay"});
   } else {
-    context_.Report(cluster::State::kMember, {"the data of the cluster, from its leader"});
+    context_.Report(cluster::State::kMember, {"the leader to send the cluster's data"});
   }
   look_again();
 }

@@ -49,10 +49,10 @@ void Probation::Start() {
   // Another cluster has claimed this member. Startup gets this far only if the operator has
   // overridden the claim with --force-new-cluster.
   if (identity.claimed_by != 0) {
-    context_.Warn(fmt::format(
-        "keeping the new cluster although cluster {:x} has contacted this member as one of its "
-        "own, because --force-new-cluster says so; you can remove that flag now",
-        identity.claimed_by));
+    context_.Warn(
+        fmt::format("keeping the new cluster because of --force-new-cluster, although cluster {:x} "
+                    "contacted this process as one of its members; you can now remove the flag",
+                    identity.claimed_by));
     End();
   } else if (identity.on_probation) {
     context_.After(kProbationPeriod, [this] { End(); });
@@ -98,7 +98,7 @@ void Probation::OnCallerStatus(const PeerStatuses& seen) {
   identity.claimed_as = had_disk ? claimed : 0;
   std::string message = DescribeClaim(identity, context_.config, disk_.storage());
   if (const absl::Status written = disk_.Write(std::move(identity)); !written.ok())
-    message += fmt::format(" (this could not be recorded: {})", Message(written));
+    message += fmt::format(" (cannot record this on disk: {})", Message(written));
   context_.process.Fatal(message);
 }
 

@@ -91,9 +91,9 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
   disk.Describe(self);
   if (cluster::LastOf(self) == cluster::kBootstrapPosition) {
     co_return FailedPrecondition(
-        "--force-new-cluster: this member never received any data of cluster {:x}, so the new "
-        "cluster would be empty. Next: remove the flag; use a member with data, or restore a "
-        "backup",
+        "--force-new-cluster: this member never received any data from cluster {:x}, so the new "
+        "cluster would be empty. Next: remove the flag, and use a member that has data or restore "
+        "a backup",
         self.cluster_id());
   }
   context.Warn(fmt::format(
@@ -106,14 +106,14 @@ Task<> ForceNewCluster(NodeContext& context, DataDirectory& disk, BackupSurvey& 
   int surveys = 0;  // The number of surveys that have found the cluster lost.
   while (true) {
     context.Report(cluster::StateOf(self),
-                   {fmt::format("to be sure that cluster {:x} is lost", self.cluster_id())});
+                   {fmt::format("confirmation that cluster {:x} is lost", self.cluster_id())});
     const PeerStatuses seen = co_await AwaitSurvey(context, self);
     facts.others.processes = seen;
     if (context.config.marker != nullptr) {
       const absl::StatusOr<cluster::BootstrapMarker> marker = co_await context.ReadMarker();
       if (!marker.ok()) {
-        context.Report(cluster::StateOf(self),
-                       {fmt::format("the marker cannot be read: {}", Message(marker.status()))});
+        context.Report(cluster::StateOf(self), {fmt::format("cannot read the bootstrap marker: {}",
+                                                            Message(marker.status()))});
         co_await context.Sleep(kSurveyInterval);
         continue;
       }
@@ -174,8 +174,7 @@ Task<cluster::Unconfirmed> CheckSoleVoter(NodeContext& context, DataDirectory& d
       disk.RetireAsStale(decision.reason);
       co_return absl::FailedPreconditionError(decision.reason);
     }
-    if (log_limit.Allow(now))
-      context.Info("this member does not become leader yet; waiting " + decision.reason);
+    if (log_limit.Allow(now)) context.Info("not becoming leader yet; waiting " + decision.reason);
     context.Report(cluster::StateOf(self), {decision.reason});
     co_await context.Sleep(kSurveyInterval);
   }

@@ -162,7 +162,7 @@ bool SelfRepair::WithdrawIfDisproved(bool log_intact, bool state_intact) {
   // log.
   if (disk_.log_corrupt() && !log_intact) return false;
   COVER("repair.stall_has_passed");
-  context_.process.Restart("repair: the state can be read again; kvd restarts");
+  context_.process.Restart("repair: the state is readable again; restarting");
   return true;
 }
 
@@ -213,7 +213,7 @@ void SelfRepair::Decide(PeerStatuses others) {
                                          disk_.identity().state == cluster::State::kStale,
                             .outage = disk_.recheck().outage()});
   if (decision.next_step != health_.next_step())
-    context_.Warn("damaged disk: " + decision.next_step);
+    context_.Warn("disk corruption: " + decision.next_step);
   health_.set_next_step(std::move(decision.next_step));
   health_.set_needs_operator(decision.needs_operator);
   Publish();

@@ -34,7 +34,8 @@ StartPlan CannotUse(const absl::Status& error, const StartOptions& config) {
             .unreadable = IsDiskError(error) && absl::IsUnavailable(error)};  // An I/O call failed.
   }
   return {.step = Step::kHalt,
-          .reason = text + "; kvd reads the disk again, and goes on by itself if the error passes",
+          .reason =
+              text + "; kvd retries the read and recovers automatically if the error is transient",
           .unreadable = true};
 }
 
@@ -51,45 +52,46 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
   const bool has_moved = identity.initialized && !list.empty() && !listed;
   if (config.member.discovery && renamed && !has_moved) {
     return FailedPrecondition(
-        "{} holds the data of \"{}\", and this is \"{}\"; start each member with its own volume",
+        "{} contains the data of \"{}\", but this member is \"{}\"; start each member with its own "
+        "volume",
         config.storage.data_dir, identity.name, config.member.name);
   }
   if (identity.claimed_by != 0 && identity.claimed_by != config.force.cluster_id)
     return absl::FailedPreconditionError(DescribeClaim(identity, config.member, config.storage));
   if (state == State::kRemoved && !config.member.discovery) {
     return FailedPrecondition(
-        "this member was removed from its cluster and cannot come back: member={:x} "
-        "cluster={:x}; move {} away and add it as a new one with \"kvctl member add {}\"",
+        "this member was removed from its cluster and cannot rejoin: member={:x} cluster={:x}; "
+        "move {} away and add a new member with \"kvctl member add {}\"",
         identity.member_id, identity.cluster_id, config.storage.data_dir, config.member.name);
   }
   if (state == State::kStale && !config.member.discovery &&
       facts.repair_record.log_corruption.empty()) {
     if (identity.superseded_by != 0) {
-      return FailedPrecondition("cluster {:x} was given up, and cluster {:x} replaces it; {}",
+      return FailedPrecondition("cluster {:x} was replaced by cluster {:x}; {}",
                                 identity.cluster_id, identity.superseded_by,
                                 StaleNextStep(identity, config.member, config.storage));
     }
-    return FailedPrecondition("{} is older than what its member {:x} acknowledged: {}",
+    return FailedPrecondition("{} is missing acknowledged writes of member {:x}: {}",
                               config.storage.data_dir, identity.member_id,
                               StaleNextStep(identity, config.member, config.storage));
   }
   if ((state == State::kBlank || state == State::kPromised) && facts.has_member) {
     return FailedPrecondition(
-        "{} says that this disk is {}, but {} exists; one of them is from another disk: restore "
-        "the right one, or start with an empty data directory",
+        "{} has the state {}, but {} exists, so one of them is from another disk; restore the "
+        "correct one, or start with an empty data directory",
         config.storage.Path("identity"), ToString(state), config.storage.Path("member"));
   }
   if (state == State::kPromised && config.bootstrap.cluster_exists &&
       !cluster::HoldsBackup(identity.record->initial_members())) {
     return FailedPrecondition(
-        "{} has promised to found a cluster, and the founding has not finished; finish it with "
-        "--initial-cluster-state=new, or empty the data directory to join another cluster",
+        "{} records an unfinished bootstrap; finish it with --initial-cluster-state=new, or empty "
+        "the data directory to join another cluster",
         config.storage.Path("identity"));
   }
   if (state == State::kMember && renamed && listed) {
     return FailedPrecondition(
-        "{} holds the data of member \"{}\", which --initial-cluster lists beside this one, "
-        "\"{}\"; correct --data-dir or --name",
+        "{} contains the data of member \"{}\", which is also in --initial-cluster, but this "
+        "member is \"{}\"; correct --data-dir or --name",
         config.storage.data_dir, identity.name, config.member.name);
   }
   return absl::OkStatus();
@@ -109,19 +111,21 @@ std::string HowToKeepOrDiscard(const StartOptions& config, uint64_t cluster_id,
   const std::string aside = fmt::format("{}-{:x}", config.storage.data_dir, cluster_id);
   const std::string move = MoveFilesCommand(config.storage.data_dir, aside);
   return fmt::format(
-      "{dir} holds a cluster of one that has data, but {flag} names other members. kvd has not "
-      "changed the data, and serves it again if you return to the earlier settings. The commands "
-      "below may need a shell of root.\n"
+      "{dir} contains a single-member cluster with data, but {flag} lists other members. The data "
+      "is unchanged, and kvd will serve it again if you revert the settings. You may need to run "
+      "the commands below as root.\n"
       "To keep the data in the new cluster, follow these steps on one machine only. If that "
-      "cluster already runs, copy the keys with \"kvctl export\" and \"kvctl import\" instead.\n"
-      "1. Start kvd with the earlier settings. Stop all clients that write. Save a backup; add the "
-      "flags for TLS and users if kvctl needs them.\n"
+      "cluster is already running, copy the keys with \"kvctl export\" and \"kvctl import\" "
+      "instead.\n"
+      "1. Start kvd with the previous settings, stop all writers, and save a snapshot. Add TLS and "
+      "authentication flags if needed.\n"
       "    kvctl --endpoints={endpoints} snapshot save {backup}\n"
-      "2. Stop kvd. Move its files aside, and restore the backup.\n"
+      "2. Stop kvd, move its files aside, and restore the snapshot.\n"
       "    {move}\n"
       "    kvctl snapshot restore {backup} --data-dir={quoted_dir} --bump-revision=0\n"
-      "3. Start kvd with the new settings. The cluster begins with the data once all members run.\n"
-      "To discard the data, move the files aside, and start kvd again.\n"
+      "3. Start kvd with the new settings. The cluster starts with this data once all members are "
+      "running.\n"
+      "To discard the data, move the files aside and restart kvd.\n"
       "    {move}",
       fmt::arg("dir", config.storage.data_dir),
       fmt::arg("quoted_dir", ShellQuoted(config.storage.data_dir)),
@@ -161,11 +165,10 @@ bool BootstrappedAloneButListsOthers(const StartOptions& config,
 // never used, and otherwise refuses to start. Returns nullopt if this case does not apply.
 std::optional<StartPlan> DecideForClusterOfOne(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
-  StartPlan give_up{
-      Step::kGiveUp,
-      fmt::format("giving up the cluster of one on this disk, because it was never written to and "
-                  "the settings name other members: cluster={:x} data-dir={}",
-                  identity.cluster_id, config.storage.data_dir)};
+  StartPlan give_up{Step::kGiveUp,
+                    fmt::format("discarding the single-member cluster because it was never written "
+                                "to and the settings list other members: cluster={:x} data-dir={}",
+                                identity.cluster_id, config.storage.data_dir)};
   // If a crash interrupted an earlier kGiveUp, finish it.
   if (identity.state == State::kMember && !facts.has_member && facts.moved_aside) return give_up;
   if (!BootstrappedAloneButListsOthers(config, identity)) return std::nullopt;
@@ -214,8 +217,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   if (promised == backup) return absl::OkStatus();
   if (!promised.empty()) {
     return FailedPrecondition(
-        "{} has promised to found a cluster with a backup ({}), but {} does not hold it "
-        "any more; empty the data directory and restore the backup again",
+        "{} records a bootstrap from a backup ({}), but {} no longer contains that backup; empty "
+        "the data directory and restore the backup again",
         config.storage.data_dir, promised, config.storage.Path("restore"));
   }
   // Allow an unexpected backup in two cases. If the node has joined an existing cluster, Bootstrap
@@ -226,8 +229,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
     return absl::OkStatus();
   }
   return FailedPrecondition(
-      "{} holds a backup to be restored, and a disk that is {} already; restore into an "
-      "empty data directory",
+      "{} contains a backup to restore, but its state is already {}; restore into an empty data "
+      "directory",
       config.storage.data_dir, ToString(identity.state));
 }
 
@@ -255,18 +258,18 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
       record && record->initial_members_size() == 1) {
     return {Step::kGiveUp,
-            "giving up an unfinished cluster, because it lacks the backup of --restore-from"};
+            "discarding an unfinished cluster because the backup from --restore-from is missing"};
   }
-  std::string reason = "this disk has no data; it ";
+  std::string reason = "data directory is empty; ";
   if (facts.restore) {
-    reason = fmt::format("this disk holds a restored backup of {} for a new cluster: {}",
+    reason = fmt::format("data directory contains a restored backup of {} for a new cluster: {}",
                          OriginOf(facts.restore->cluster_id), backup);
   } else if (config.bootstrap.cluster_exists || facts.identity.state == State::kMember) {
-    reason += "becomes a member of its cluster";
+    reason += "joining the existing cluster";
   } else {
-    if (config.member.discovery) reason += "joins the cluster if a member answers, and otherwise ";
-    reason += config.restore.from.empty() ? "founds an empty cluster"
-                                          : "founds a cluster from --restore-from";
+    if (config.member.discovery) reason += "joining the cluster if a member responds, otherwise ";
+    reason += config.restore.from.empty() ? "bootstrapping a new cluster"
+                                          : "bootstrapping a cluster from --restore-from";
     if (MustCheckBackup(config.restore)) reason += ", unless there is a backup under --backup-url";
   }
   return {.step = Step::kBootstrap, .reason = reason, .removes_restore = facts.restore_interrupted};
@@ -293,9 +296,9 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   if (identity.state == State::kRemoved) {
     const bool in_stateful_set =
         config.member.discovery && config.member.discovery->in_stateful_set();
-    return {Step::kRejoin,
-            who + " was removed; it joins again " +
-                (in_stateful_set ? "when its slot is wanted" : "only with an empty directory")};
+    return {Step::kRejoin, who + " was removed; it can rejoin " +
+                               (in_stateful_set ? "when the desired member count includes its pod"
+                                                : "only with an empty data directory")};
   }
   // After a fork, --force-new-cluster must name the successor cluster.
   const bool forked = identity.superseded_by != 0;
@@ -307,16 +310,17 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
     for (const absl::Status& part : {error, facts.log_error, facts.state_error}) {
       if (IsTransientDiskError(part)) return CannotUse(part, config);
     }
-    return {Step::kForce, who + " continues alone if the others are lost and have no newer data"};
+    return {Step::kForce,
+            who + " will continue alone if the other members are lost and have no newer data"};
   }
   if (identity.state == State::kMember && error.ok()) {
-    std::string reason = "this disk is " + who;
-    if (forked) reason += ", which was given up; it serves no clients";
-    if (!facts.state_error.ok()) reason += "; its state cannot be opened, and needs a repair";
+    std::string reason = "data directory belongs to " + who;
+    if (forked) reason += ", which was abandoned; not serving clients";
+    if (!facts.state_error.ok()) reason += "; its state cannot be opened and needs repair";
     if (force_requested) {
       reason +=
-          "; --force-new-cluster has no effect, because this order was refused before. "
-          "Remove it; \"kvctl recover plan\" prints a new order if the quorum is lost";
+          "; --force-new-cluster has no effect because this value was rejected before. Remove the "
+          "flag; \"kvctl recover plan\" prints a new value if the quorum is lost";
     }
     return {Step::kResume, reason};
   }
@@ -329,9 +333,9 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
                               (repair_record.suspect && !repair_record.log_corruption.empty()) ||
                               (forked && identity.state == State::kMember);
   if (!needs_operator)
-    return {Step::kRejoin, who + " must not vote again, because this disk is damaged or outdated"};
+    return {Step::kRejoin, who + " must not vote again because its data is corrupt or outdated"};
   if (IsTransientDiskError(error)) return CannotUse(error, config);
-  return {Step::kHalt, "this member has a damaged disk, and must not vote"};
+  return {Step::kHalt, "this member's disk is corrupt, so it must not vote"};
 }
 
 StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
@@ -353,7 +357,7 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
   if (!corruption.empty() && failing_for < repair::TimeToConfirm(corruption)) {
     if (corruption.transient()) return CannotUse(facts.voting_error(), config);
     return {.step = Step::kHalt,
-            .reason = "the disk seems damaged, so kvd reads it again",
+            .reason = "possible disk corruption; retrying the read",
             .unreadable = true};
   }
   StartPlan plan = DecideResumeOrRejoin(facts, config);
@@ -370,10 +374,10 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
 cluster::BackupVerdict WaitBesideBackup(
     const std::string& finding, std::string_view step,
     std::string_view alternative =
-        "To start without that backup, restart all members with a new --backup-url (create the "
-        "folder of a file:// URL first), and without any leftover --restore-from") {
+        "To start without that backup, restart all members with a new --backup-url (for a file:// "
+        "URL, create the directory first), and without any leftover --restore-from") {
   return {
-      fmt::format("an operator, because {}. Next: if the members should have data, stop them, and "
+      fmt::format("an operator, because {}. Next: if the members should have data, stop them and "
                   "check their mounts. Otherwise {}. {}",
                   finding, step, alternative)};
 }
@@ -402,7 +406,7 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
         "remove the --restore-* flags, and follow \"kvctl recover plan\"",
         has_only_source
             ? fmt::format("To restore anyway, add --restore-cluster-id={:x}", end.cluster_id)
-            : fmt::format("To restore anyway and lose that cluster's writes, move the folder "
+            : fmt::format("To restore anyway and lose that cluster's writes, move the directory "
                           "{:016x} out of the backup",
                           end.cluster_id));
   }
@@ -425,12 +429,12 @@ StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
     return RefusePermanently(fmt::format("{}; nothing was changed", Message(supported)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
   if (facts.has_etcd_data && config.restore.fetches_backup()) {
-    return RefusePermanently(config.storage.configured_dir() +
-                             " has data of etcd; remove --restore-from, or use an empty directory");
+    return RefusePermanently(
+        config.storage.configured_dir() +
+        " contains etcd data; remove --restore-from, or use an empty directory");
   }
   if (facts.has_etcd_data) {
-    return {Step::kConvert,
-            "converting the data of etcd: data-dir=" + config.storage.configured_dir()};
+    return {Step::kConvert, "converting etcd data: data-dir=" + config.storage.configured_dir()};
   }
   if (std::optional<StartPlan> plan = DecideForClusterOfOne(facts, config)) return *plan;
   if (const absl::Status fits = CheckIdentity(facts, config); !fits.ok())
@@ -456,21 +460,21 @@ std::string StaleNextStep(const cluster::Identity& identity, const MemberOptions
           member.name, fmt::join(member.peer_urls, ","), storage.data_dir);
     }
     return fmt::format(
-        "its next start asks to join the new cluster as a new member; the old data is kept in "
-        "{}{:x}",
+        "on restart, it will join the new cluster as a new member; the old data is kept in {}{:x}",
         storage.Path(kSupersededPrefix), identity.member_id);
   }
   if (member.discovery) {
     return fmt::format(
-        "an old copy of it was restored, or it lost synced data. This member stops. Its next start "
-        "asks to join as a new member. The old data in {} is kept until a leader accepts it",
+        "it was restored from an old copy, or the disk lost synced data. This member is stopping, "
+        "and will rejoin as a new member on restart. The old data in {} is kept until a leader "
+        "accepts the new member",
         storage.data_dir);
   }
   return fmt::format(
-      "an old copy of it was restored, or it lost synced data. It must not vote any more. If "
-      "\"kvctl status\" on a live member shows this member as up, it runs on another disk, so "
-      "leave it alone. Otherwise run \"kvctl member remove {:x}\" and \"kvctl member add {}\" "
-      "there, then start with an empty data directory instead of {}",
+      "it was restored from an old copy, or the disk lost synced data. This member must not vote "
+      "again. If \"kvctl status\" on a running member shows it as up, it is running from another "
+      "disk, so leave it alone. Otherwise run \"kvctl member remove {:x}\" and \"kvctl member add "
+      "{}\" there, then start with an empty data directory instead of {}",
       identity.member_id, member.name, storage.data_dir);
 }
 
@@ -493,12 +497,12 @@ std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions
   }
   return fmt::format(
       "this member bootstrapped an empty cluster, but cluster {old:x} then contacted it as one of "
-      "its members, so it has probably lost its data and serves no clients. First check the mount "
-      "of {dir}.\n"
+      "its members, so it has probably lost its data and will not serve clients. First check that "
+      "{dir} is mounted.\n"
       "To rejoin that old cluster with an empty disk, follow these steps. If it has no quorum, as "
       "with two members, first run \"kvctl recover plan\" on one of its members.\n"
-      "1. Move this member's files aside, as root if necessary. They have any writes since the "
-      "bootstrap.\n"
+      "1. Move this member's files aside, as root if necessary. They contain any writes made since "
+      "the bootstrap.\n"
       "    {move}\n"
       "{rejoin}\n"
       "If you do want a new cluster, stop the old cluster's members, and start this one with "
@@ -522,10 +526,10 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
     // without the key.
     if (end.error.empty() || (config.restore.fetches_backup() && end.cluster_id != 0)) continue;
     return WaitBesideBackup(
-        "the backup cannot be read: " + end.error,
+        "kvd cannot read the backup: " + end.error,
         end.cluster_id == 0
             ? "correct that error"
-            : "correct that error, or move the folder of that cluster out of the backup");
+            : "correct that error, or move that cluster's directory out of the backup");
   }
   if (config.restore.fetches_backup()) return DecideForRestoreFrom(ends, config);
   const std::vector<recovery::Backup> candidates = recovery::RestoreCandidates(ToApi(seen));
@@ -536,10 +540,10 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
                           (end.complete() ? "" : " with missing objects"));
     }
     return WaitBesideBackup(
-        fmt::format("{} has no single unbroken history, so it is unclear which state there is the "
-                    "newest: {}",
-                    ends.front().url, fmt::join(described, ", or ")),
-        "run \"kvctl recover plan\", which prints the commands that restore each");
+        fmt::format(
+            "{} has no single unbroken history, so it is unclear which state is the newest: {}",
+            ends.front().url, fmt::join(described, ", or ")),
+        "run \"kvctl recover plan\", which prints the restore command for each");
   }
   const recovery::Backup& newest = candidates.front();
   const std::string found =
@@ -565,11 +569,10 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
   // process might still be uploading.
   const absl::Duration quiet_period =
       std::max(3 * config.restore.backup_interval, absl::Seconds(5));
-  return {
-      .wait = fmt::format("{}; kvd restores it when it has not grown for {} s, and all founders "
-                          "answer without data",
-                          found, absl::ToInt64Seconds(quiet_period)),
-      .restore = unchanged_for >= quiet_period ? newest.cluster_id() : 0};
+  return {.wait = fmt::format("{}; kvd will restore it once it has not grown for {} s and all "
+                              "initial members report that they are empty",
+                              found, absl::ToInt64Seconds(quiet_period)),
+          .restore = unchanged_for >= quiet_period ? newest.cluster_id() : 0};
 }
 
 }  // namespace kv

@@ -52,7 +52,7 @@ void Startup::Start() {
   // process instead of continuing, because the settings, the lock and the TLS keys also depend on
   // the directory's contents.
   if (plan_ && (plan.acts() || plan.step == kRefuse) && !plan.corruption_confirmed)
-    return context_.process.Restart("the cause of the halt has gone; kvd restarts");
+    return context_.process.Restart("the cause of the halt is resolved; restarting");
   const bool needs_recheck =
       plan.step == kHalt || (plan.step == kRejoin && plan.corruption_confirmed);
   if (plan_ != plan) {
@@ -71,9 +71,9 @@ bool Startup::Lock() {
   }
   if (*locked) return true;
   if (wait_log_limit_.Allow(context_.runtime.Uptime())) {
-    context_.Warn(
-        fmt::format("another process uses the data directory; waiting until it ends: data-dir={}",
-                    options_.storage.data_dir));
+    context_.Warn(fmt::format(
+        "the data directory is locked by another process; waiting for it to exit: data-dir={}",
+        options_.storage.data_dir));
   }
   Later(kLockRetryInterval, [this] { Start(); });
   return false;
@@ -136,7 +136,7 @@ void Startup::PrepareDirectory(const StartPlan& plan) {
   plan_.reset();
   if (plan.step == StartPlan::Step::kConvert) {
     context_.Info(plan.reason);
-    context_.Report(cluster::State::kBlank, {"the conversion of etcd's data"});
+    context_.Report(cluster::State::kBlank, {"the etcd data to be converted"});
   }
   const absl::Status created = plan.acts() ? disk_.Create() : absl::OkStatus();
   if (!created.ok()) return done_(created);
@@ -175,7 +175,7 @@ void Startup::AwaitSpace(absl::Duration earliest) {
   const uint64_t needed_mib = (std::min(disk.used, DiskSpace::kLogBytes - 1) >> 20) + 1;
   if (context_.runtime.Uptime() >= earliest && disk.free >= needed_mib << 20 &&
       HasFreeInodes(context_.env, disk_.Path("member/outgoing"))) {
-    return context_.process.Restart("the disk has free space again; kvd restarts");
+    return context_.process.Restart("the disk has free space again; restarting");
   }
   kvd::v1::DiskHealth health;
   health.set_awaited_free_bytes(needed_mib << 20);
@@ -262,7 +262,7 @@ void Startup::StartOver() {
   DropBootstrap();
   disk_.recheck().Cancel();
   if (const absl::Status blank = disk_.ResetToEmpty(); !blank.ok()) return done_(blank);
-  context_.Info(fmt::format("this disk starts again as a new, blank disk: uuid={}",
+  context_.Info(fmt::format("reset the data directory to join as a new member: uuid={}",
                             disk_.identity().node_uuid));
   BecomeMember();
 }
@@ -386,11 +386,11 @@ absl::Status Startup::Listen() {
   });
   // A running member replaces this handler.
   serve(cluster::kJoinCall, [this](const std::string&, absl::Duration, PeerCompletion caller) {
-    caller.Answer(cluster::RetryJoin(
-        node_status().backup().empty()
-            ? "it does not run as a member of a cluster yet"
-            : "it holds a restored backup and waits to create a new cluster; to take "
-              "part in that, an empty disk needs --initial-cluster-state=new"));
+    caller.Answer(
+        cluster::RetryJoin(node_status().backup().empty()
+                               ? "it is not a running cluster member yet"
+                               : "it is waiting to bootstrap a cluster from a restored backup; "
+                                 "empty members need --initial-cluster-state=new to take part"));
   });
   return context_.process.OnDiskLocked();
 }
@@ -406,12 +406,12 @@ absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
   if (hello.self().name() == config.name && config.discovery &&
       !config.discovery->in_stateful_set()) {
     return NotFound(
-        "the address belongs to \"{}\", which is the name of this process; if the entry of --join "
-        "means this machine, set --name={}",
+        "the address belongs to \"{}\", which is the name of this process; if that --join entry "
+        "refers to this machine, set --name={}",
         config.name, hello.to_name());
   }
   return NotFound("the address belongs to \"{}\"; check {}", config.name,
-                  config.discovery ? "the names of the others" : "--initial-cluster");
+                  config.discovery ? "the peer names and addresses" : "--initial-cluster");
 }
 
 cluster::NodeStatus Startup::node_status() const {
@@ -432,10 +432,11 @@ std::vector<cluster::ListedMember> Startup::likely_peers() const {
 void Startup::Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done) {
   if (bootstrap_) return bootstrap_->Forget(cluster_id, std::move(done));
   const cluster::Identity& identity = disk_.identity();
-  std::move(done)(identity.initialized
-                      ? FailedPrecondition("\"{}\" is a member of cluster {:x} and holds its data",
-                                           context_.config.name, identity.cluster_id)
-                      : Unavailable("this process is starting or halted; see \"kvctl status\""));
+  std::move(done)(
+      identity.initialized
+          ? FailedPrecondition("\"{}\" is a member of cluster {:x} and still has its data",
+                               context_.config.name, identity.cluster_id)
+          : Unavailable("this process is starting or halted; see \"kvctl status\""));
 }
 
 }  // namespace kv

@@ -242,8 +242,7 @@ Task<absl::Duration> StateCheck::Compare() {
       continue;
     }
     if (!own.ok()) {
-      context_.Warn(
-          fmt::format("cannot compute the hash of all keys: reason={}", Message(own.status())));
+      context_.Warn(fmt::format("cannot compute the state hash: reason={}", Message(own.status())));
       co_return kPauseFactor* took;
     }
     // Ask the other members for their hashes one at a time, with the standbys last.
@@ -310,19 +309,19 @@ bool StateCheck::Evaluate(const Round& round) {
     } else if (outvoted) {
       context_.Warn(
           fmt::format("data corruption: the data of member {:x} differs from that of a majority at "
-                      "revision {}; that member counts as damaged",
+                      "revision {}; marking that member as corrupt",
                       member, round.revision));
       // Record the mismatch first, because an outvoted leader can propose nothing.
       Propose(/*mismatch=*/true,
               [=, this](const auto&) { SendVerdict(round, member, Verdict::kOutvoted); });
     } else {
       differed_[member] = false;
-      context_.Warn(fmt::format(
-          "data corruption: the keys, leases, users or quotas of member {:x} differ from those of "
-          "other members at revision {}; writes are refused while the alarm CORRUPT is raised. "
-          "This member may be the only one that is right. Next: run \"kvctl status\"; you may "
-          "have to restore a backup",
-          member, round.revision));
+      context_.Warn(
+          fmt::format("data corruption: the keys, leases, users or quotas of member {:x} differ "
+                      "from those of other members at revision {}; writes are rejected while the "
+                      "CORRUPT alarm is active. That member may be the only correct one. Next: run "
+                      "\"kvctl status\"; you may have to restore a backup",
+                      member, round.revision));
       RaiseCorruptAlarm(member);
     }
   }

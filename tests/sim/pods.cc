@@ -96,8 +96,9 @@ void Pods::End(Pod& pod) {
 // Counts permits and timeouts by the lines that a stopping process logs.
 void Pods::Hear(std::string_view line) {
   const auto says = [line](std::string_view part) { return line.find(part) != line.npos; };
-  if (says("the leader permits it")) ++permits_;
-  if (says("no permit within") || says("the leader will remove it later")) ++impatient_;
+  if (says("restart lock acquired")) ++permits_;
+  if (says("restart lock not acquired within") || says("the leader will remove it later"))
+    ++impatient_;
 }
 
 void Pods::Restart(uint64_t slot) {

@@ -70,7 +70,7 @@ TEST_CASE("if all states are damaged, the members keep them and go on") {
   for (Host& host : story.cluster().hosts()) {
     CHECK(host.disk->HasRottenDatabase());
     CHECK(host.core().term() == term);
-    CHECK(DiskHealthOf(host).next_step().starts_with("No other member has a sound copy"));
+    CHECK(DiskHealthOf(host).next_step().starts_with("No other member has a healthy copy"));
     CHECK(Story::IsDone(story.Put(host, "k", "v")));
   }
   story.CheckHistory();

@@ -179,7 +179,7 @@ TEST_CASE("different backups make no cluster until the odd one is replaced") {
     run.Storm(nobody_serves);
     run.RunFor(10 * kSecond, nobody_serves);
     for (const Host& host : run.cluster().hosts()) {
-      REQUIRE(WaitsOf(host).starts_with("the disks hold different backups"));
+      REQUIRE(WaitsOf(host).starts_with("the members have different backups"));
     }
     run.cluster().Crash(odd);
     run.cluster().Restore(odd, monday, kRestoreBump);

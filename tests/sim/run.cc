@@ -243,7 +243,7 @@ void Run::CheckOldDisks() {
     cluster_.Await(
         "an old disk to be detected",
         [&host] {
-          return host.refusal.find("is older than what its") != std::string::npos ||
+          return host.refusal.find("is missing acknowledged writes") != std::string::npos ||
                  host.refusal.find("was removed") != std::string::npos;
         },
         60 * kSecond);

@@ -1070,9 +1070,7 @@ Host& PutBackOldDisk(Story& story, const std::function<void(Host& old)>& since,
   story.cluster().Start(old);
   story.cluster().Await(
       "the old disk to be detected",
-      [&] {
-        return old.refusal.find("is older than what its member acknowledged") != old.refusal.npos;
-      },
+      [&] { return old.refusal.find("is missing acknowledged writes") != old.refusal.npos; },
       30 * kSecond);
   return old;
 }
@@ -1090,7 +1088,7 @@ TEST_CASE("the leader detects an old copy of a disk, and the member stays out") 
   story.cluster().Start(old);
   story.RunFor(20 * kSecond);
   CHECK(!old.up());
-  CHECK(old.refusal.find("is older than what its member") != std::string::npos);
+  CHECK(old.refusal.find("is missing acknowledged writes") != std::string::npos);
   CHECK(!Story::IsDone(story.operation(lonely)));
   story.cluster().Start(other);
   CHECK(Story::IsDone(story.Put(story.Leader(), "k", "x")));

@@ -133,7 +133,7 @@ bool Bootstrap::IsRequired(std::string_view name) const {
 
 std::string_view Bootstrap::Source() const {
   if (!discovery_) return "--initial-cluster";
-  return discovery_->in_stateful_set() ? "the names of the peer Service" : "--join";
+  return discovery_->in_stateful_set() ? "the peer Service's DNS records" : "--join";
 }
 
 // A process that joined but crashed before creating its log and state is not a member yet. It has
@@ -232,8 +232,9 @@ Bootstrap::Output Bootstrap::OnJoinResponse(const std::string& name,
                                             identity_.member_id != response->member_id())) {
     absl::Status& error = discovery_ ? halt_error_ : output.halt;
     error = FailedPrecondition(
-        "this disk was granted member {} of cluster {}, and now member {} of cluster {}. Next: "
-        "check {}; if the first cluster is gone, empty this data directory",
+        "this process joined as member {} of cluster {}, but has now been accepted as member {} of "
+        "cluster {}. Next: check {}; if the first cluster no longer exists, empty this data "
+        "directory",
         Id(identity_.member_id), Id(identity_.cluster_id), Id(response->member_id()),
         Id(response->cluster_id()), Source());
     return output;
@@ -327,17 +328,18 @@ void Bootstrap::OnMemberMet(const NodeStatus& member, Output& output) {
 absl::Status Bootstrap::ContradictionWith(const NodeStatus& member) const {
   if (identity_.state == State::kPromised) {
     return FailedPrecondition(
-        "this disk has promised to found cluster {}, but \"{}\" is a member of cluster {}; a disk "
-        "of one of the founders was replaced. Next: empty this data directory, then \"kvctl member "
-        "add {}\" on a live member of the cluster that is to stay",
+        "this member agreed to bootstrap cluster {}, but \"{}\" is a member of cluster {}, so an "
+        "initial member's disk was replaced. Next: empty this data directory, then run \"kvctl "
+        "member add {}\" on a running member of the cluster that you want to keep",
         Id(identity_.record->cluster_id()), member.name(), Id(member.cluster_id()), options_.name);
   }
   const InitialMember* lost = FindInitialMember(member.promise(), options_.name);
   return FailedPrecondition(
-      "this disk is blank, but \"{0}\" is a member of cluster {1}: this member's data is lost, or "
-      "it never belonged there; a disk that was emptied cannot come back under its old id. Next: "
-      "check the mount of the data directory; otherwise on a live member \"kvctl member remove "
-      "{2}\" if \"kvctl status\" shows \"{3}\" as down, then \"kvctl member add {3}\"",
+      "the data directory is empty, but \"{0}\" is a member of cluster {1}. Either this member's "
+      "data is lost or it never belonged to that cluster, and it cannot rejoin under its old ID. "
+      "Next: check that the data directory is mounted. Otherwise, on a running member, run \"kvctl "
+      "member remove {2}\" if \"kvctl status\" shows \"{3}\" as down, then \"kvctl member add "
+      "{3}\"",
       member.name(), Id(member.cluster_id()),
       lost != nullptr ? Id(lost->member_id()) : options_.name, options_.name);
 }
@@ -349,11 +351,11 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
   }
   RETURN_IF_ERROR(CheckProtocol(node_status.protocol_min(), node_status.protocol_max()));
   if (StateOf(node_status) == State::kHalted)
-    return FailedPrecondition("is HALTED; its log has the reason");
+    return FailedPrecondition("is HALTED; see its log for the reason");
   if (StateOf(node_status) == State::kRemoved) {
     return FailedPrecondition(
         "was removed from cluster {}{}", Id(node_status.cluster_id()),
-        discovery_ ? " and has not begun anew" : "; empty its data directory to use it again");
+        discovery_ ? " and has not been reset yet" : "; empty its data directory to use it again");
   }
   if (node_status.token_hash() != options_.token_hash)
     return FailedPrecondition("has a different --initial-cluster-token");
@@ -364,8 +366,8 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
   for (const auto& [name, other] : peers_) {
     if (name != node_status.name() && !other.answers.empty() &&
         other.answers.rbegin()->second.node_uuid() == node_status.node_uuid()) {
-      return FailedPrecondition("its data directory is a copy of that of \"{}\"; empty one of them",
-                                name);
+      return FailedPrecondition(
+          "its data directory is a copy of the one on \"{}\"; empty one of them", name);
     }
   }
   // A peer that has promised a third process's record can't accept one from this coordinator.
@@ -374,8 +376,8 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
     if (proposer.node_uuid() != identity_.node_uuid &&
         proposer.node_uuid() != node_status.node_uuid()) {
       return FailedPrecondition(
-          "has promised to found cluster {} with disk {} of \"{}\", which is not this one; if that "
-          "disk is gone and the cluster never served, empty the data directory of \"{}\"{}",
+          "has agreed to bootstrap cluster {} with another disk ({}) of \"{}\"; if that disk is "
+          "lost and the cluster never served clients, empty the data directory of \"{}\"{}",
           Id(node_status.promise().cluster_id()), proposer.node_uuid(), proposer.name(),
           node_status.name(), RestoreAgain(node_status.backup()));
     }
@@ -389,8 +391,9 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
   if (!in_stateful_set && !node_status.list().empty()) {
     if (const std::string own = ListText(required_); node_status.list() != own) {
       return FailedPrecondition(
-          "has a different {}: it lists {}, but this member lists {}; make them equal", Source(),
-          node_status.list(), own);
+          "has a different {}: it lists {}, but this member lists {}; use the same list on all "
+          "members",
+          Source(), node_status.list(), own);
     }
     return absl::FailedPreconditionError(
         discovery_ ? "lists the same members, but in --initial-cluster, or with a different "
@@ -399,9 +402,9 @@ absl::Status Bootstrap::CheckPeerConfig(const NodeStatus& node_status) const {
   }
   if (!discovery_) return FailedPrecondition("has a different --initial-cluster");
   if (node_status.config_hash().empty())
-    return FailedPrecondition("does not know yet how many members are wanted");
+    return FailedPrecondition("has not read the desired member count yet");
   return absl::FailedPreconditionError(
-      in_stateful_set ? "has a different number of wanted members or of founders"
+      in_stateful_set ? "has a different desired member count or number of initial members"
                       : "has a different --join, --max-voters or --restore-from");
 }
 
@@ -480,12 +483,13 @@ absl::Status Bootstrap::CheckRestore() const {
 
 absl::Status Bootstrap::BackupBesideCluster(const NodeStatus& member) const {
   return FailedPrecondition(
-      "this disk holds a restored backup ({}), but \"{}\" is a member of cluster {}{}. Next: to "
-      "keep that cluster and its data, {}start this member with an empty data directory. To "
-      "replace that cluster by the backup, stop all its members first; then restore the backup on "
-      "them or empty their data directories, and start them with the same list as this member",
+      "the data directory contains a restored backup ({}), but \"{}\" is a member of cluster {}{}. "
+      "Next: to keep that cluster and its data, {}start this member with an empty data directory. "
+      "To replace that cluster with the backup, stop all its members first; then restore the "
+      "backup on them or empty their data directories, and start them with the same list as this "
+      "member",
       options_.backup, member.name(), Id(member.cluster_id()),
-      BeganWithOwnBackup(member) ? ", which began with the same backup" : "",
+      BeganWithOwnBackup(member) ? ", which was restored from the same backup" : "",
       discovery_ ? ""
                  : "run \"kvctl member remove\" if \"kvctl status\" shows this member as "
                    "down, run \"kvctl member add\", and ");
@@ -505,8 +509,8 @@ absl::Status Bootstrap::CheckNoUnlistedBackup() const {
   if (!unlisted_peer_ || unlisted_round_ + kRoundsKept <= round_) return absl::OkStatus();
   if (RequiredBackups().contains(unlisted_peer_->backup())) return absl::OkStatus();
   return FailedPrecondition(
-      "\"{0}\" holds a restored backup ({1}), but it is not one of the members that create the "
-      "cluster. Next: restore that backup on \"{2}\", or stop \"{0}\"",
+      "\"{0}\" has a restored backup ({1}), but is not an initial member. Next: restore that "
+      "backup on \"{2}\", or stop \"{0}\"",
       unlisted_peer_->name(), unlisted_peer_->backup(), options_.name);
 }
 
@@ -518,7 +522,7 @@ absl::Status Bootstrap::CheckBackupsEqual() const {
     held.push_back(fmt::format("\"{}\" ({})", fmt::join(names, "\" and \""), backup));
   }
   return FailedPrecondition(
-      "the disks hold different backups: {}. Next: stop the members with the wrong backup, empty "
+      "the members have different backups: {}. Next: stop the members with the wrong backup, empty "
       "their data directories, and start them again",
       fmt::join(held, "; "));
 }
@@ -638,7 +642,7 @@ Bootstrap::Output Bootstrap::OnPrepareRequest(const BootstrapRecord& record) {
 
 absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   if (identity_.cluster_id != 0) {
-    std::string_view role = "on an old disk of a member";
+    std::string_view role = "a former member";
     if (identity_.state == State::kMember) role = "a member";
     if (identity_.state == State::kRemoved) role = "a removed member";
     return FailedPrecondition("\"{}\" is {} of cluster {}", options_.name, role,
@@ -647,20 +651,21 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   if (!halt_error_.ok())
     return FailedPrecondition("\"{}\" has halted: {}", options_.name, Message(halt_error_));
   if (JoinsAsAdded()) {
-    return FailedPrecondition("\"{}\" joins a running cluster (--initial-cluster-state=existing)",
-                              options_.name);
+    return FailedPrecondition(
+        "\"{}\" is joining an existing cluster (--initial-cluster-state=existing)", options_.name);
   }
   if (discovery_ && (joining_ || !Members().empty()))
-    return FailedPrecondition("\"{}\" has met a cluster and joins it", options_.name);
+    return FailedPrecondition("\"{}\" has found an existing cluster and is joining it",
+                              options_.name);
   if (required_.empty())
-    return FailedPrecondition("\"{}\" waits: {}", options_.name, waits_.desired);
+    return FailedPrecondition("\"{}\" is waiting: {}", options_.name, waits_.desired);
   if (!backup_verdict_.wait.empty() && !HoldsBackup(record.initial_members()))
-    return FailedPrecondition("\"{}\" waits: {}", options_.name, backup_verdict_.wait);
+    return FailedPrecondition("\"{}\" is waiting: {}", options_.name, backup_verdict_.wait);
   if (record.token_hash() != options_.token_hash)
     return FailedPrecondition("a different --initial-cluster-token");
   if (!HasExpectedInitialMembers(record)) {
     if (!discovery_) return FailedPrecondition("a different --initial-cluster");
-    return FailedPrecondition("the founders are not those that \"{}\" expects", options_.name);
+    return FailedPrecondition("\"{}\" expects different initial members", options_.name);
   }
   std::set<uint64_t> ids;
   std::set<std::string> uuids;
@@ -671,7 +676,7 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   if (record.cluster_id() == 0 || ids.contains(0) ||
       std::ssize(ids) != record.initial_members_size() ||
       std::ssize(uuids) != record.initial_members_size()) {
-    return FailedPrecondition("the founding record has an id or a disk twice, or an id of 0");
+    return FailedPrecondition("the bootstrap record has a duplicate ID or disk, or an ID of 0");
   }
   const InitialMember& self = *FindInitialMember(record, options_.name);
   if (self.node_uuid() != identity_.node_uuid || self.backup() != options_.backup) {
@@ -682,7 +687,7 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   if (identity_.state == State::kPromised && *identity_.record != record &&
       identity_.record->initial_members(0).node_uuid() == proposer.node_uuid() &&
       record.attempt() <= identity_.record->attempt()) {
-    return FailedPrecondition("a newer founding record was promised");
+    return FailedPrecondition("already agreed to a newer bootstrap record");
   }
   return absl::OkStatus();
 }
@@ -711,8 +716,8 @@ absl::Status Bootstrap::CheckNoOtherPromise(std::string_view proposer_uuid) cons
   if (promised.node_uuid() == proposer_uuid || promised.node_uuid() == identity_.node_uuid)
     return absl::OkStatus();
   return FailedPrecondition(
-      "\"{}\" has promised to found cluster {} with disk {} of \"{}\"; if that disk is gone and "
-      "the cluster never served, empty the data directory of \"{}\"{}",
+      "\"{}\" has agreed to bootstrap cluster {} with disk {} of \"{}\"; if that disk is lost and "
+      "the cluster never served clients, empty the data directory of \"{}\"{}",
       options_.name, Id(identity_.record->cluster_id()), promised.node_uuid(), promised.name(),
       options_.name, RestoreAgain(options_.backup));
 }
@@ -722,7 +727,7 @@ absl::Status Bootstrap::CheckNoOtherPromise(std::string_view proposer_uuid) cons
 Bootstrap::Output Bootstrap::OnForgetRequest(uint64_t cluster_id) {
   Output output;
   if (IsMember()) {
-    output.verdict = FailedPrecondition("\"{}\" is a member of cluster {} and holds its data",
+    output.verdict = FailedPrecondition("\"{}\" is a member of cluster {} and still has its data",
                                         options_.name, Id(identity_.cluster_id));
   } else {
     output.verdict = Forget(cluster_id, output);
@@ -762,9 +767,10 @@ std::vector<std::string> Bootstrap::MissingForBootstrap() const {
   }
   if (!IsCoordinator()) {
     if (missing.empty() && !options_.backup.empty() && !discovery_) {
-      missing.push_back(fmt::format(
-          "\"{}\" to found the cluster; empty disks need --initial-cluster-state=new for that",
-          required_.front().name));
+      missing.push_back(
+          fmt::format("\"{}\" to bootstrap the cluster; empty members need "
+                      "--initial-cluster-state=new to take part",
+                      required_.front().name));
     }
     return missing;
   }

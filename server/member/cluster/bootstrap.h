@@ -198,7 +198,7 @@ class Bootstrap {
     std::map<uint64_t, NodeStatus> answers;  // The usable responses of recent rounds, by round.
     std::optional<NodeStatus> member;        // Set if the peer was a member in `member_round`.
     uint64_t member_round = 0;
-    std::string reason = "no answer yet";  // Why the last response was unusable, if it was.
+    std::string reason = "no response yet";  // Why the last response was unusable, if it was.
   };
   // The coordinator's record, and the initial members that have promised it.
   struct Proposal {
@@ -302,8 +302,8 @@ class Bootstrap {
   std::optional<Proposal> proposal_;  // Only the coordinator has a proposal.
   bool joining_ = false;              // A response to kJoin is outstanding.
   std::string join_wait_;             // Why the join request has not been granted yet.
-  BackupVerdict backup_verdict_{options_.asks_backup ? "an answer from the store of --backup-url"
-                                                     : ""};
+  BackupVerdict backup_verdict_{
+      options_.asks_backup ? "a response from the backup store (--backup-url)" : ""};
   absl::Status halt_error_;
   bool total_loss_ =
       false;  // Whether `halt_error_` reports total data loss. Reset if a member appears.

@@ -46,19 +46,19 @@ std::vector<const NodeStatus*> PreferredJoinTargets(std::vector<const NodeStatus
 absl::Status CheckCount(const DesiredCount& desired) {
   switch (desired.kind) {
     case DesiredCount::Kind::kUnknown:
-      return FailedPrecondition("the number of wanted members is not known: {}", desired.reason);
+      return FailedPrecondition("the desired member count is unknown: {}", desired.reason);
     case DesiredCount::Kind::kDenied:
-      return FailedPrecondition("the number of wanted members cannot be read, access is denied: {}",
+      return FailedPrecondition("cannot read the desired member count: permission denied: {}",
                                 desired.reason);
     case DesiredCount::Kind::kEnding:
       return FailedPrecondition("the platform is deleting all members");
     case DesiredCount::Kind::kCount:
       break;
   }
-  if (desired.count == 0) return FailedPrecondition("suspended: 0 members are wanted");
+  if (desired.count == 0) return FailedPrecondition("the desired member count is 0 (suspended)");
   if (desired.count <= kDesiredCountMax && desired.first <= UINT32_MAX) return absl::OkStatus();
   return FailedPrecondition(
-      "{} members are wanted, which is more than the {} that a cluster can have", desired.count,
+      "the desired member count is {}, but a cluster can have at most {} members", desired.count,
       kDesiredCountMax);
 }
 
@@ -66,9 +66,9 @@ absl::Status CheckCount(const DesiredCount& desired) {
 
 void Bootstrap::StartDiscovery() {
   if (discovery_->in_stateful_set())
-    waits_.desired = "the number of wanted members was not read yet";
-  if (discovery_->has_marker) waits_.marker = "the marker was not read yet";
-  waits_.names = "the names of the peer Service were not read yet";
+    waits_.desired = "the desired member count has not been read yet";
+  if (discovery_->has_marker) waits_.marker = "the bootstrap marker has not been read yet";
+  waits_.names = "the peer Service's DNS records have not been read yet";
   SetDiscoveryPeers(discovery_->join_list,
                     discovery_->in_stateful_set()
                         ? discovery_->Pods(0, discovery_->max_initial_members)
@@ -141,11 +141,11 @@ Bootstrap::Output Bootstrap::OnNames(const absl::StatusOr<std::vector<std::strin
   if (names.ok()) names_ = *names;
   if (!names.ok()) {
     waits_.names =
-        fmt::format("the names of the peer Service are not known: {}", Message(names.status()));
+        fmt::format("cannot list the pods of the peer Service: {}", Message(names.status()));
   } else if (!IsNamed(options_.name)) {
     // Discard a list that lacks this process: it is outdated or belongs to another Service.
     names_.reset();
-    waits_.names = fmt::format("\"{}\" is not among {} yet", options_.name, Source());
+    waits_.names = fmt::format("\"{}\" is not in {} yet", options_.name, Source());
   }
   for (const std::string& name : names_.value_or(std::vector<std::string>())) {
     if (name == options_.name) continue;
@@ -184,7 +184,7 @@ bool Bootstrap::JoinMembers(Output& output) {
   for (const NodeStatus* member : members) names.push_back(member->name());
   AskToJoin(names, output);
   if (join_wait_.empty()) {
-    join_wait_ = fmt::format("\"{}\" to admit this disk", output.requests.back().to);
+    join_wait_ = fmt::format("\"{}\" to accept the join request", output.requests.back().to);
   }
   return true;
 }
@@ -194,9 +194,9 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
   for (const NodeStatus* member : members) {
     if (member->cluster_id() != first.cluster_id()) {
       return FailedPrecondition(
-          "\"{}\" is a member of cluster {:x} and \"{}\" of cluster {:x}: two clusters have these "
-          "names. Next: find out which one holds the data, stop the other one's members, and start "
-          "this member again",
+          "\"{}\" is a member of cluster {:x} and \"{}\" of cluster {:x}: two clusters use the "
+          "same member names. Next: find out which one has the data, stop the other's members, and "
+          "restart this member",
           first.name(), first.cluster_id(), member->name(), member->cluster_id());
     }
     if (member->node_uuid() == identity_.uuid()) {
@@ -207,8 +207,8 @@ absl::Status Bootstrap::CheckMembersAgree(const std::vector<const NodeStatus*>& 
   }
   if (identity_.state == State::kMember && identity_.cluster_id != first.cluster_id()) {
     return FailedPrecondition(
-        "this disk was admitted to cluster {:x}, but \"{}\" is a member of cluster {:x}; if the "
-        "first is gone, empty this data directory",
+        "this process joined cluster {:x}, but \"{}\" is a member of cluster {:x}; if the first "
+        "cluster no longer exists, empty this data directory",
         identity_.cluster_id, first.name(), first.cluster_id());
   }
   if (identity_.state != State::kPromised) return absl::OkStatus();
@@ -229,14 +229,14 @@ absl::Status Bootstrap::CheckMayJoin(const NodeStatus& member) const {
                               member.name(), member.cluster_id());
   }
   if (discovery_->in_stateful_set() && waits_.desired.empty() && !IsRequired(options_.name)) {
-    return FailedPrecondition("\"{}\" is not wanted: the {} wanted members are \"{}\" to \"{}\"",
+    return FailedPrecondition("\"{}\" is outside the desired member count of {} (\"{}\" to \"{}\")",
                               options_.name, required_.size(), required_.front().name,
                               required_.back().name);
   }
   if (IsMarkedAsFormed() && marker_->cluster_id != member.cluster_id()) {
     return FailedPrecondition(
-        "\"{}\" is a member of cluster {:x}, but the marker names cluster {:x}; correct the "
-        "marker, or stop the members of the wrong one",
+        "\"{}\" is a member of cluster {:x}, but the bootstrap marker names cluster {:x}; correct "
+        "the marker, or stop the members of the wrong cluster",
         member.name(), member.cluster_id(), marker_->cluster_id);
   }
   return absl::OkStatus();
@@ -254,8 +254,8 @@ bool Bootstrap::MayPropose(const InitialMembers& initial_members) {
       HoldsBackup(initial_members) || backup_verdict_.restore != 0)
     return true;
   waits_.alone = fmt::format(
-      "\"{}\" would found alone, and no marker shows whether it had a cluster before; if it had "
-      "none, start it once with --initial-cluster-state=new",
+      "\"{}\" would bootstrap a cluster alone, and there is no bootstrap marker to rule out an "
+      "earlier one; if this is a new cluster, start it once with --initial-cluster-state=new",
       options_.name);
   return false;
 }
@@ -284,13 +284,13 @@ bool Bootstrap::IsTotalLoss() {
   halt_error_ = absl::OkStatus();
   if (total_loss_ && HoldsBackup(*initial_members)) {
     halt_error_ = FailedPrecondition(
-        "a backup is restored, but the marker still names cluster {:x}. Next: \"kvctl recover "
-        "forget {:x}\" to found a new cluster with the backup",
+        "a backup has been restored, but the bootstrap marker still names cluster {:x}. Next: run "
+        "\"kvctl recover forget {:x}\" to bootstrap a new cluster from the backup",
         marker_->cluster_id, marker_->cluster_id);
   } else if (total_loss_) {
     halt_error_ = FailedPrecondition(
-        "no disk holds data, but cluster {:x} existed: it is lost. Next: restore a backup, or "
-        "\"kvctl recover forget {:x}\" to found a new cluster",
+        "all members are empty, but cluster {:x} existed, so its data is lost. Next: restore a "
+        "backup, or run \"kvctl recover forget {:x}\" to bootstrap a new cluster",
         marker_->cluster_id, marker_->cluster_id);
   }
   return total_loss_;
@@ -322,7 +322,7 @@ Bootstrap::Output Bootstrap::OnMarkerRead(const absl::StatusOr<BootstrapMarker>&
   if (IsMember() || !discovery_ || writing_marker_) return output;
   if (!marker.ok()) {
     marker_.reset();
-    waits_.marker = fmt::format("the marker cannot be read: {}", Message(marker.status()));
+    waits_.marker = fmt::format("cannot read the bootstrap marker: {}", Message(marker.status()));
     return output;
   }
   marker_ = *marker;
@@ -340,7 +340,7 @@ Bootstrap::Output Bootstrap::OnMarkerWritten(const absl::Status& status) {
     if (proposal_) BootstrapIfAllPromised(output);
     if (output.persist) return output;
   } else {
-    waits_.marker = fmt::format("the marker was not written: {}", Message(status));
+    waits_.marker = fmt::format("cannot write the bootstrap marker: {}", Message(status));
   }
   // Read the marker again, because the write may have changed its version.
   marker_.reset();
@@ -353,21 +353,23 @@ Bootstrap::Output Bootstrap::OnMarkerWritten(const absl::Status& status) {
 absl::Status Bootstrap::Forget(uint64_t cluster_id, Output& output) {
   if (!HasMarker()) {
     return FailedPrecondition(
-        "there is no marker here, so nothing keeps blank disks from founding a cluster");
+        "there is no bootstrap marker, so nothing prevents empty members from bootstrapping a "
+        "cluster");
   }
   if (writing_marker_ || !marker_)
-    return FailedPrecondition("the marker is being read or written; try again");
+    return FailedPrecondition("the bootstrap marker is being read or written; try again");
   if (!total_loss_) {
-    if (!IsMarkedAsFormed()) return FailedPrecondition("the marker names no cluster that was lost");
+    if (!IsMarkedAsFormed())
+      return FailedPrecondition("the bootstrap marker does not name a lost cluster");
     return FailedPrecondition(
-        "cluster {:x} may still have data: it can be forgotten only after every wanted slot has "
-        "answered and none has data",
+        "cluster {:x} may still have data; it cannot be forgotten until every desired pod has "
+        "reported an empty data directory",
         marker_->cluster_id);
   }
   // A backup that has forked stores each of its histories (timelines) under a variant of the
   // cluster ID. Accept those variants too, because `kvctl recover plan` may know no other ID.
   if (!IsSameCluster(marker_->cluster_id, cluster_id)) {
-    return FailedPrecondition("the cluster that is lost is {:x}, not {:x}", marker_->cluster_id,
+    return FailedPrecondition("the lost cluster is {:x}, not {:x}", marker_->cluster_id,
                               cluster_id);
   }
   writing_marker_ = marker_->Naming(0, BootstrapMarker::Phase::kNone);
@@ -379,23 +381,23 @@ std::string Bootstrap::WhyRemoved() const {
   const std::string was = fmt::format("member {:x} was removed from cluster {:x}",
                                       identity_.member_id, identity_.cluster_id);
   if (!discovery_->in_stateful_set()) {
-    return fmt::format("{}; to join again, start with an empty data directory", was);
+    return fmt::format("{}; to rejoin, start with an empty data directory", was);
   }
   if (!waits_.desired.empty()) return fmt::format("{}; {}", was, waits_.desired);
-  return fmt::format("{}; \"{}\" is wanted again when there are more than {} members", was,
+  return fmt::format("{}; \"{}\" will rejoin when the cluster is scaled above {} members", was,
                      options_.name, required_.size());
 }
 
 std::string Bootstrap::WhyStale() const {
   if (identity_.superseded_by != 0) {
     return fmt::format(
-        "a leader of cluster {:x}, which replaces cluster {:x}, to admit this disk; the data of "
-        "member {:x} stays in place until then",
+        "the leader of cluster {:x}, which replaced cluster {:x}, to accept the join request; the "
+        "data of member {:x} is kept until then",
         identity_.superseded_by, identity_.cluster_id, identity_.member_id);
   }
   return fmt::format(
-      "a leader with a quorum to admit this disk as a new one: it may lack what member {:x} of "
-      "cluster {:x} acknowledged; its data stays in place until then",
+      "a leader to accept this process as a new member, because it may lack writes that member "
+      "{:x} of cluster {:x} acknowledged; its data is kept until then",
       identity_.member_id, identity_.cluster_id);
 }
 
@@ -413,16 +415,15 @@ std::vector<std::string> Bootstrap::MissingUnderDiscovery() const {
   if (MustKnowNames() && !names_) add(waits_.names);
   for (const std::string& wait : MissingForBootstrap()) add(wait);
   if (!options_.backup.empty() && !required_.empty() && !IsRequired(options_.name)) {
-    add(fmt::format("a cluster with this backup; \"{}\" is not one of the members that create it",
+    add(fmt::format("a cluster to be restored from this backup; \"{}\" is not an initial member",
                     options_.name));
   }
   if (!missing.empty() && !waits_.finish_update.empty()) {
-    add("the update of the other pods, which Kubernetes does not continue while no pod is ready; "
-        "run: " +
+    add("the rolling update of the other pods, which is stuck because no pod is ready; run: " +
         waits_.finish_update);
   }
   if (!IsCoordinator() && missing.empty()) {
-    add(fmt::format("\"{}\" to found the cluster", required_.front().name));
+    add(fmt::format("\"{}\" to bootstrap the cluster", required_.front().name));
   }
   return missing;
 }

@@ -16,27 +16,27 @@ using ForceKind = ForceDecision::Kind;
 ForceDecision AlreadyReplaced(const ForceFacts& facts, std::string_view evidence,
                               uint64_t successor) {
   return {.kind = ForceKind::kOver,
-          .reason = fmt::format("cluster {:x} was given up before: {} cluster {:x}. "
+          .reason = fmt::format("cluster {:x} has already been replaced: {} cluster {:x}. "
                                 "--force-new-cluster has no effect",
                                 facts.given_up, evidence, successor)};
 }
 
 ForceDecision Refused(const ForceFacts& facts, std::string_view why) {
-  return {.kind = ForceKind::kRefused,
-          .reason = fmt::format("cluster {:x} is not lost: {}. Next: remove "
-                                "--force-new-cluster and start this member again",
-                                facts.given_up, why)};
-}
-
-ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
   return {
       .kind = ForceKind::kRefused,
       .reason = fmt::format(
-          "--force-new-cluster would lose writes: {}. Next: start this member without the flag, "
-          "and follow "
-          "\"kvctl recover plan\". To lose those writes instead, use --force-new-cluster={}={}",
-          why, facts.self.name(),
-          recovery::NewForceRequest(ToApi(facts.self), facts.given_up, kDiscardNewer))};
+          "cluster {:x} is not lost: {}. Next: remove --force-new-cluster and restart this member",
+          facts.given_up, why)};
+}
+
+ForceDecision WouldLoseWrites(const ForceFacts& facts, std::string_view why) {
+  return {.kind = ForceKind::kRefused,
+          .reason = fmt::format(
+              "--force-new-cluster would lose writes: {}. Next: start this member without the "
+              "flag, and follow \"kvctl recover plan\". To discard those writes instead, use "
+              "--force-new-cluster={}={}",
+              why, facts.self.name(),
+              recovery::NewForceRequest(ToApi(facts.self), facts.given_up, kDiscardNewer))};
 }
 
 // Allows the forced recovery unless another disk or the backup may have writes that this member
@@ -52,35 +52,35 @@ ForceDecision DecideByData(const ForceFacts& facts) {
                     backup->url(), backup->cluster_id(), facts.given_up));
   }
   if (facts.self.holds().log_corrupt()) {
-    return WouldLoseWrites(facts, "the log or the identity on this disk is damaged");
+    return WouldLoseWrites(facts, "this member's log or identity file is corrupt");
   }
   for (const auto& [who, status] : facts.others.processes) {
     if (!status.ok() || !status->unreadable() || status->has_holds()) continue;
-    return WouldLoseWrites(facts,
-                           "the disk of " + who.name + " cannot be read now, and may be newer");
+    return WouldLoseWrites(
+        facts, "the disk of " + who.name + " is currently unreadable and may have newer data");
   }
   const Position own = LastOf(facts.self);
-  const auto refuse = [&](const std::string& source, Position last) {
+  const auto reject = [&](const std::string& source, Position last) {
     return WouldLoseWrites(
         facts,
         fmt::format(
-            "{} reaches entry {} of term {}, but the log on this disk ends at entry {} of term {}",
+            "{} reaches entry {} of term {}, but this member's log ends at entry {} of term {}",
             source, last.index, last.term, own.index, own.term));
   };
   if (const recovery::Backup* backup = recovery::NewerBackup(others, self)) {
-    return refuse("the backup " + backup->url(), recovery::LastOf(*backup));
+    return reject("the backup " + backup->url(), recovery::LastOf(*backup));
   }
   // The backup may have forked into several histories (timelines). Any of them might continue this
   // member's log, so reject the request if one of them is newer.
   for (const recovery::Backup& backup : others.backups()) {
     if (recovery::IsNewerTimeline(others, backup, self)) {
-      return refuse(fmt::format("timeline {:x} of the backup", backup.cluster_id()),
+      return reject(fmt::format("timeline {:x} of the backup", backup.cluster_id()),
                     recovery::LastOf(backup));
     }
   }
   const recovery::Disk* other = recovery::NewestDisk(others, self.cluster_id());
   if (other == nullptr || !IsNewer(recovery::LastOf(*other), own)) return {};
-  return refuse("the disk of " + other->name(), recovery::LastOf(*other));
+  return reject("the disk of " + other->name(), recovery::LastOf(*other));
 }
 
 }  // namespace
@@ -90,9 +90,9 @@ std::optional<uint16_t> ForceRequestNumber(std::string_view request) {
   return colon == request.npos ? std::nullopt : ParseNumber<uint16_t>(request.substr(colon + 1));
 }
 
-uint32_t NextForceNumber(const std::vector<std::string>& refused) {
+uint32_t NextForceNumber(const std::vector<std::string>& rejected) {
   uint32_t next = 0;
-  for (const auto& request : refused)
+  for (const auto& request : rejected)
     next = std::max(next, ForceRequestNumber(request).value_or(1) + 1U);
   return next;
 }
@@ -101,11 +101,11 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   const std::optional<BootstrapMarker>& marker = facts.marker;
   const bool replaced = marker && marker->phase != BootstrapMarker::Phase::kNone &&
                         marker->cluster_id != facts.given_up;
-  if (replaced) return AlreadyReplaced(facts, "the marker names", marker->cluster_id);
+  if (replaced) return AlreadyReplaced(facts, "the bootstrap marker names", marker->cluster_id);
   const NodeStatus& self = facts.self;
   const uint64_t successor = SupersededBy(facts.given_up, facts.others.processes);
   if (successor != 0)
-    return AlreadyReplaced(facts, "another process knows its successor,", successor);
+    return AlreadyReplaced(facts, "a peer reports that its successor is", successor);
   // The operator has named the successor of a fork, which may be replaced even while it runs.
   if (facts.given_up != self.cluster_id()) return DecideByData(facts);
   std::set<MemberId> answering;
@@ -125,7 +125,7 @@ ForceDecision DecideForceNewCluster(const ForceFacts& facts) {
   }
   const auto answers = [&answering](MemberId id) { return answering.contains(id); };
   if (raft::IsQuorum(MembersOf(self), answers)) {
-    return Refused(facts, fmt::format("{} of its {} voters run, which can elect a leader",
+    return Refused(facts, fmt::format("{} of its {} voters are running and can elect a leader",
                                       std::ranges::count_if(MembersOf(self).voters, answers),
                                       MembersOf(self).voters.size()));
   }

@@ -36,7 +36,7 @@ struct ForceOptions {
 // was rejected once never takes effect, so to retry, the operator appends a number such as ":2".
 std::optional<uint16_t> ForceRequestNumber(std::string_view request);
 // Returns a number that none of the rejected requests used, or 0 if none was rejected.
-uint32_t NextForceNumber(const std::vector<std::string>& refused);
+uint32_t NextForceNumber(const std::vector<std::string>& rejected);
 
 struct ForceFacts {
   NodeStatus self;        // `self.holds` must be set.

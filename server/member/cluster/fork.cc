@@ -88,10 +88,10 @@ std::vector<std::string> DescribeForks(const NodeStatus& self,
   }
   std::vector<std::string> warnings;
   for (const auto& [cluster_id, members] : names) {
-    warnings.push_back(fmt::format(
-        "the history has forked: cluster {:x} ({}) may have writes that this cluster lacks; run "
-        "\"kvctl recover plan\", and choose one history",
-        cluster_id, fmt::join(members, ", ")));
+    warnings.push_back(
+        fmt::format("the history has forked: cluster {:x} ({}) may have writes that this cluster "
+                    "lacks; run \"kvctl recover plan\" and choose which history to keep",
+                    cluster_id, fmt::join(members, ", ")));
   }
   return warnings;
 }

@@ -49,7 +49,7 @@ absl::StatusOr<Hello> DecodeHello(std::string_view bytes) {
 
 absl::StatusOr<NodeStatus> DecodeHelloResponse(std::string_view bytes) {
   const absl::StatusOr<Hello> answer = DecodeHello(bytes);
-  if (!answer.ok()) return Malformed("answer to hello");
+  if (!answer.ok()) return Malformed("Hello response");
   return answer->self();
 }
 
@@ -61,7 +61,7 @@ std::string EncodeRecordRequest(const BootstrapRecord& record) {
 
 absl::StatusOr<BootstrapRecord> DecodeRecordRequest(std::string_view bytes) {
   pb::BootstrapRequest request;
-  if (!ParseFromPeer(bytes, request) || !request.has_record()) return Malformed("founding record");
+  if (!ParseFromPeer(bytes, request) || !request.has_record()) return Malformed("bootstrap record");
   request.DiscardUnknownFields();
   return request.record();
 }
@@ -74,7 +74,7 @@ std::string EncodeVerdict(const absl::Status& verdict) {
 
 absl::Status DecodeVerdict(std::string_view bytes) {
   pb::BootstrapResponse response;
-  if (!ParseFromPeer(bytes, response)) return Malformed("answer to prepare");
+  if (!ParseFromPeer(bytes, response)) return Malformed("Prepare response");
   if (response.refusal().empty()) return absl::OkStatus();
   return absl::FailedPreconditionError(response.refusal());
 }

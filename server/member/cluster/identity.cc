@@ -37,32 +37,33 @@ bool IsUuid(std::string_view text) {
 // Fails if the fields contradict each other.
 absl::Status CheckFields(const Identity& identity) {
   if (!IsUuid(identity.node_uuid))
-    return absl::DataLossError("the disk's uuid is not 32 hexadecimal digits");
+    return absl::DataLossError("the UUID is not 32 hexadecimal digits");
   const bool has_ids = identity.cluster_id != 0 && identity.member_id != 0;
   const bool no_ids = identity.cluster_id == 0 && identity.member_id == 0;
   if (identity.record && identity.record->initial_members().empty())
-    return absl::DataLossError("a record without founders");
+    return absl::DataLossError("the bootstrap record has no initial members");
   if (identity.formed && identity.state != State::kMember)
-    return absl::DataLossError("only a member's cluster is formed");
+    return absl::DataLossError("it is marked as formed but is not a member");
   const bool is_retired = identity.state == State::kRemoved || identity.state == State::kStale;
   if (!identity.next_uuid.empty() && (!is_retired || !IsUuid(identity.next_uuid))) {
-    return absl::DataLossError("a next uuid that cannot be");
+    return absl::DataLossError("the next UUID is malformed or unexpected");
   }
   switch (identity.state) {
     case State::kBlank:
       if (no_ids && !identity.record && !identity.initialized) return absl::OkStatus();
-      return absl::DataLossError("a blank disk has no ids");
+      return absl::DataLossError("it is BLANK but has IDs or data");
     case State::kPromised:
       if (no_ids && identity.record && !identity.initialized) return absl::OkStatus();
-      return absl::DataLossError("a promise without a record");
+      return absl::DataLossError("it is PROMISED but has IDs, data or no bootstrap record");
     case State::kMember:
     case State::kRemoved:
     case State::kStale:
-      return has_ids ? absl::OkStatus() : absl::DataLossError("a member without ids");
+      return has_ids ? absl::OkStatus()
+                     : absl::DataLossError("the cluster ID or member ID is missing");
     case State::kHalted:
       break;
   }
-  return absl::DataLossError("an unknown state");
+  return absl::DataLossError("unknown state");
 }
 
 }  // namespace
@@ -147,7 +148,7 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.name = std::string(reader.Bytes());
   identity.initialized = reader.U8() != 0;
   if (const std::string_view bootstrap_record = reader.Bytes(); !bootstrap_record.empty()) {
-    // A malformed record becomes an empty one, which CheckFields refuses.
+    // A malformed record becomes an empty one, which CheckFields rejects.
     identity.record = DecodeRecordRequest(bootstrap_record).value_or(BootstrapRecord());
   }
   identity.formed = reader.U8() != 0;
@@ -164,12 +165,12 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   }
   const absl::Status valid = record.WasFullyParsedBy(reader)
                                  ? CheckFields(identity)
-                                 : absl::DataLossError("its fields end too early or too late");
+                                 : absl::DataLossError("it is truncated or has trailing bytes");
   if (!valid.ok()) {
     return DataLoss(
-        "{} is not a valid identity: {}; restore the file from this disk's own copy, or replace "
-        "the member: move its data directory away, then \"member remove\" and \"member add\" on a "
-        "live member",
+        "{} is not a valid identity file: {}; restore this member's own copy of the file, or "
+        "replace the member: move its data directory away, then run \"kvctl member remove\" and "
+        "\"kvctl member add\" on a running member",
         origin, Message(valid));
   }
   return identity;

@@ -8,24 +8,23 @@ namespace kv::cluster {
 
 absl::StatusOr<JoinRequest> DecodeJoinRequest(std::string_view bytes) {
   JoinRequest request;
-  if (!ParseFromPeer(bytes, request)) return InvalidArgument("a join that cannot be read");
+  if (!ParseFromPeer(bytes, request)) return InvalidArgument("malformed join request");
   const absl::Status protocol = CheckProtocol(request.protocol_min(), request.protocol_max());
-  if (!protocol.ok()) return InvalidArgument("a join whose sender {}", Message(protocol));
+  if (!protocol.ok())
+    return InvalidArgument("the sender of the join request {}", Message(protocol));
   if (request.name().empty() || request.node_uuid().empty() || request.peer_urls().empty())
-    return InvalidArgument("a join without a name, a disk or an address");
+    return InvalidArgument("the join request lacks a name, UUID or peer URL");
   return request;
 }
 
 absl::StatusOr<JoinAnswer> DecodeJoinAnswer(std::string_view bytes) {
   JoinAnswer answer;
-  if (!ParseFromPeer(bytes, answer))
-    return InvalidArgument("an answer to a join that cannot be read");
+  if (!ParseFromPeer(bytes, answer)) return InvalidArgument("malformed join response");
   if (answer.kind() == JoinAnswer::REFUSED || answer.kind() == JoinAnswer::RETRY) return answer;
-  if (answer.kind() != JoinAnswer::GRANTED)
-    return InvalidArgument("an answer to a join of an unknown kind");
+  if (answer.kind() != JoinAnswer::GRANTED) return InvalidArgument("unknown kind of join response");
   const std::optional<raft::Members> members = raft::DecodeMembers(answer.members());
   if (!members || answer.cluster_id() == 0 || !members->IsMember(answer.member_id()))
-    return InvalidArgument("an answer to a join that contradicts itself");
+    return InvalidArgument("inconsistent join response");
   return answer;
 }
 

@@ -36,8 +36,9 @@ absl::Status CheckOpenToJoin(const raft::Members& members, const JoinRequest& re
   });
   if (created_by_discovery && facts.discovers) return absl::OkStatus();
   return FailedPrecondition(
-      "the cluster uses --initial-cluster, so it admits only members that were added; run \"kvctl "
-      "member add {} --peer-urls={}\", and start this member with the settings that it prints",
+      "the cluster uses --initial-cluster, so members must be added before they can join; run "
+      "\"kvctl member add {} --peer-urls={}\", and start this member with the settings that it "
+      "prints",
       request.name(), fmt::join(request.peer_urls(), ","));
 }
 
@@ -45,25 +46,25 @@ absl::Status CheckCompatible(const JoinRequest& request, const JoinFacts& facts)
   // As in etcd, a member that was added needs no token.
   if (!request.added() && request.token_hash() != facts.token_hash) {
     return FailedPrecondition(
-        "its --initial-cluster-token differs from that of the cluster; use the same token");
+        "its --initial-cluster-token differs from the cluster's; use the same token");
   }
   if (request.max_cluster_version() < facts.cluster_version) {
     return FailedPrecondition(
-        "its release ({}) only supports machine version {}, but the cluster uses {}; install a "
+        "its release ({}) only supports cluster version {}, but the cluster uses {}; install a "
         "newer release",
         request.version(), request.max_cluster_version(), facts.cluster_version);
   }
   if (request.min_cluster_version() > facts.cluster_version) {
     return FailedPrecondition(
-        "its release ({}) supports no machine version below {}, but the cluster uses {}; install "
-        "the release of the other members",
+        "its release ({}) requires cluster version {} or later, but the cluster uses {}; install "
+        "the same release as the other members",
         request.version(), request.min_cluster_version(), facts.cluster_version);
   }
   return absl::OkStatus();
 }
 
 // Tells a process to retry because it has the same name, address or disk as member `id`, which is
-// still connected. The refusal is not final, because that member may have just died.
+// still connected. The rejection is not final, because that member may have just died.
 JoinDecision RetryWhileConnected(const raft::Members& members, MemberId id) {
   return Retry(fmt::format(
       "{} is still connected, and has the same name, address or disk as this process; if both keep "
@@ -80,8 +81,8 @@ JoinDecision GrantAgain(const raft::Members& members, MemberId id, const JoinReq
   if (request.added() && ActivityOf(facts.activities, id).active)
     return RetryWhileConnected(members, id);
   return Refused(fmt::format(
-      "this disk belongs to {}, but its data is gone: an old copy of the disk was "
-      "restored; {}move the data directory away to join as a new member",
+      "the data directory belongs to {}, but has lost data, as if it was restored from an old "
+      "copy; {}move the data directory away to join as a new member",
       NameOf(members, id),
       request.added() ? "run \"kvctl member remove\" and \"kvctl member add\", then " : ""));
 }
@@ -90,14 +91,14 @@ absl::Status CheckPodDesired(const ReconcilerOptions& options, const JoinRequest
                              const JoinFacts& facts) {
   if (options.pod_prefix.empty() || !facts.counted) return absl::OkStatus();
   if (!PodOrdinal(options.pod_prefix, request.name())) {
-    return FailedPrecondition("the name \"{}\" is not {}-0, {}-1 and so on", request.name(),
-                              options.pod_prefix, options.pod_prefix);
+    return FailedPrecondition("the name \"{}\" does not match the pod names ({}-0, {}-1, ...)",
+                              request.name(), options.pod_prefix, options.pod_prefix);
   }
-  if (!facts.desired) return FailedPrecondition("the desired number of members is not known yet");
+  if (!facts.desired) return FailedPrecondition("the desired member count is not known yet");
   if (facts.desired->count == 0)
-    return FailedPrecondition("the desired number of members is 0 (suspended)");
+    return FailedPrecondition("the desired member count is 0 (suspended)");
   if (IsWanted(options, *facts.desired, request.name())) return absl::OkStatus();
-  return FailedPrecondition("the desired number of members is {}, which excludes {}",
+  return FailedPrecondition("the desired member count is {}, which excludes {}",
                             facts.desired->count, request.name());
 }
 
@@ -127,8 +128,9 @@ absl::Status CheckReplaceable(const ReconcilerOptions& options, const raft::Memb
   const std::optional<MemberRecord> record = RecordOf(members, existing);
   const bool answers = record && facts.answering.contains(record->node_uuid);
   if (activity.active || answers) {
-    return FailedPrecondition("SLOT_IN_USE: {} still runs with another disk; stop that process",
-                              NameOf(members, existing));
+    return FailedPrecondition(
+        "SLOT_IN_USE: {} is still running with another data directory; stop that process",
+        NameOf(members, existing));
   }
   if (activity.silent_for < options.membership_timeout) {
     return FailedPrecondition("waiting until {} has been unreachable for {}",
@@ -168,7 +170,7 @@ absl::Status CheckMemberLimits(const ReconcilerOptions& options, const raft::Mem
       limit.standbys &&
       std::ranges::any_of(same_name_ids, std::bind_front(&raft::Members::IsVoter, &members));
   if (catching_up >= kCatchingUpMax && !replaces_voter) {
-    return FailedPrecondition("waiting for {} learners that are catching up", catching_up);
+    return FailedPrecondition("waiting for {} learners to catch up", catching_up);
   }
   const size_t others = members.voters.size() + catching_up;
   if (same_name_ids.empty() && others >= limit.max_voters && !limit.standbys) {
@@ -194,7 +196,7 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
   if (!status.ok()) return Retry(std::string(Message(status)));
   const MemberId id = facts.fresh_id;
   if (id == 0 || members.IsMember(id) || members.IsRemoved(id))
-    return Retry("retrying with another id");
+    return Retry("retrying with another member ID");
   raft::MemberChange change;
   change.targets.push_back(
       {.id = id, .role = raft::TargetRole::kLearner, .record = Encode(record)});
@@ -211,8 +213,8 @@ JoinDecision AddManagedMember(const ReconcilerOptions& options, const raft::Memb
 JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& request,
                              const JoinFacts& facts) {
   const std::string urls = fmt::format("{}", fmt::join(request.peer_urls(), ","));
-  std::string refusal = fmt::format(
-      "no member with the peer URL {0} was added to the cluster; \"kvctl member add {1} "
+  std::string reason = fmt::format(
+      "no member with the peer URL {0} was added to the cluster; run \"kvctl member add {1} "
       "--peer-urls={0}\" first",
       urls, request.name());
   for (const MemberId id : members.All()) {
@@ -220,9 +222,10 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
     if (!record || !ShareAny(record->peer_urls, ManagedRecord(request).peer_urls)) continue;
     if (!record->node_uuid.empty()) {
       if (ActivityOf(facts.activities, id).active) return RetryWhileConnected(members, id);
-      refusal = fmt::format(
-          "the record of {} belongs to another disk, that of {}; a disk that was emptied cannot "
-          "come back under its old id: \"kvctl member remove {:x}\", then \"kvctl member add {}\"",
+      reason = fmt::format(
+          "the peer URL {} belongs to another disk, used by {}; a member that lost its data cannot "
+          "rejoin under its old ID, so run \"kvctl member remove {:x}\", then \"kvctl member add "
+          "{}\"",
           urls, NameOf(members, id), id, request.name());
       continue;
     }
@@ -231,7 +234,7 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
     record->client_urls = ManagedRecord(request).client_urls;
     return Granted(id, RecordChange(members, id, *record));
   }
-  return Refused(std::move(refusal));
+  return Refused(std::move(reason));
 }
 
 }  // namespace

@@ -36,11 +36,11 @@ LoneDecision DecideFromResponse(const LoneVoter& self, const NodeStatus& other) 
   if (StateOf(other) != State::kMember) {
     // Don't wait for a halted process that is in our member list, because it may be waiting for us.
     if (known) return {};
-    return {.kind = LoneKind::kWaits, .reason = "is HALTED; its log has the reason"};
+    return {.kind = LoneKind::kWaits, .reason = "is HALTED; see its log for the reason"};
   }
   if (!known) {
     return {.kind = LoneKind::kStale,
-            .reason = fmt::format("it does not know member {:x} (\"{}\") of its own cluster",
+            .reason = fmt::format("its member list lacks member {:x} (\"{}\") of the same cluster",
                                   other.member_id(), other.name())};
   }
   if (!other.has_holds()) return {.kind = LoneKind::kWaits, .reason = "has not opened its log yet"};
@@ -96,9 +96,9 @@ Others FindOthers(const Discovery& discovery, const std::string& name,
   if (has_count) return others;
   const std::string reason = desired && !desired->reason.empty() ? ": " + desired->reason : "";
   if (!has_names) {
-    others.unknown = "neither the number of wanted members nor their names are known" + reason;
+    others.unknown = "neither the desired member count nor the pod names are known" + reason;
   } else if (desired) {
-    others.uncounted = "the number of wanted members is not known" + reason;
+    others.uncounted = "the desired member count is unknown" + reason;
   }
   return others;
 }
@@ -142,13 +142,12 @@ LoneDecision DecideMayLeadAlone(const LoneVoter& self, const Others& others,
     return {.unconfirmed = std::move(unconfirmed)};
   COVER("lone_voter.waits");
   const char* outlook = lost ? "; if a machine is permanently lost, delete its pod" : "";
-  if (has_time_limit) outlook = "; it stops waiting two minutes after its start";
-  return {
-      .kind = LoneKind::kWaits,
-      .reason = fmt::format(
-          "to confirm that cluster {:x} has no other leader: its member is the only voter on this "
-          "disk, which may be an old copy; no answer yet: {}{}",
-          self.cluster_id, fmt::join(wait_reasons, "; "), outlook)};
+  if (has_time_limit) outlook = "; the wait ends two minutes after startup";
+  return {.kind = LoneKind::kWaits,
+          .reason = fmt::format(
+              "to confirm that cluster {:x} has no other leader: the data directory lists this "
+              "member as the only voter, but may be an old copy; no response yet: {}{}",
+              self.cluster_id, fmt::join(wait_reasons, "; "), outlook)};
 }
 
 }  // namespace kv::cluster

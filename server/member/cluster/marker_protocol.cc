@@ -26,7 +26,7 @@ BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerRead(
     const absl::StatusOr<BootstrapMarker>& marker) {
   asking_ = false;
   if (!marker.ok()) {
-    reason_ = fmt::format("the marker cannot be read: {}", Message(marker.status()));
+    reason_ = fmt::format("cannot read the bootstrap marker: {}", Message(marker.status()));
     return {};
   }
   const bool own =
@@ -37,21 +37,21 @@ BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerRead(
   const bool takes_over = supersedes_ != 0 && marker->phase == BootstrapMarker::Phase::kFormed &&
                           marker->cluster_id == supersedes_;
   if (marker->phase != BootstrapMarker::Phase::kNone && !own && !takes_over) {
-    const std::string names =
-        fmt::format("the marker names cluster {:x}, and this is a member of {:x}",
-                    marker->cluster_id, cluster_id_);
+    const std::string names = fmt::format(
+        "the bootstrap marker names cluster {:x}, but this member belongs to cluster {:x}",
+        marker->cluster_id, cluster_id_);
     if (formed_) {
       if (warned_of_ == marker->cluster_id) return {};
       warned_of_ = marker->cluster_id;
       return {.warning = names};
     }
-    return {.halt = FailedPrecondition("{}, which never served: two clusters were founded. Next: "
-                                       "empty this data directory and start again",
+    return {.halt = FailedPrecondition("{}, which never served clients: two clusters were "
+                                       "bootstrapped. Next: empty this data directory and restart",
                                        names)};
   }
   // At this point the marker is empty, or names our cluster as still forming, or names the cluster
   // that ours replaces. In all three cases, the leader records our cluster as formed.
-  reason_ = "the leader to commit an entry and to write the marker";
+  reason_ = "the leader to commit an entry and write the bootstrap marker";
   if (!leads_) return {};
   asking_ = true;
   return {.write = marker->Naming(cluster_id_, BootstrapMarker::Phase::kFormed)};
@@ -69,7 +69,7 @@ BootstrapMarkerProtocol::Output BootstrapMarkerProtocol::OnMarkerWritten(
   asking_ = false;
   if (status.ok()) return {.formed = !std::exchange(formed_, true)};
   // The write may still have succeeded. The next read of the marker will tell.
-  reason_ = fmt::format("the marker was not written: {}", Message(status));
+  reason_ = fmt::format("cannot write the bootstrap marker: {}", Message(status));
   return {};
 }
 

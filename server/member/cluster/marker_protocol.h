@@ -59,7 +59,7 @@ class BootstrapMarkerProtocol {
   bool asking_ = false;  // A read or a write is outstanding.
   uint64_t ticks_ = 0;
   uint64_t warned_of_ = 0;  // The foreign cluster id last logged, to avoid repeated warnings.
-  std::string reason_ = "the marker was not read yet";
+  std::string reason_ = "the bootstrap marker has not been read yet";
 };
 
 }  // namespace kv::cluster

@@ -168,9 +168,10 @@ std::optional<Reconciler::Candidate> Reconciler::CandidateOf(const Facts& facts,
     const bool is_lost =
         !same_name_activity.active && same_name_activity.silent_for >= options_.membership_timeout;
     if (candidate.replaces != 0 || !is_lost) {
-      output.messages.push_back(fmt::format(
-          "SLOT_IN_USE: {} cannot replace {}, which still runs; stop one of the two processes",
-          NameOf(facts.members, id), NameOf(facts.members, same_name_id)));
+      output.messages.push_back(
+          fmt::format("SLOT_IN_USE: {} cannot replace {}, which is still running; stop one of the "
+                      "two processes",
+                      NameOf(facts.members, id), NameOf(facts.members, same_name_id)));
       return std::nullopt;
     }
     candidate.replaces = same_name_id;
@@ -202,7 +203,7 @@ std::vector<Reconciler::Candidate> Reconciler::Candidates(const Facts& facts,
       if (leaving.empty()) {
         if (candidate.limit.standbys) continue;
         output.messages.push_back(
-            fmt::format("{} stays a learner: the cluster has {} voters, the maximum",
+            fmt::format("{} remains a learner: the cluster already has the maximum of {} voters",
                         NameOf(facts.members, candidate.id), voters));
         continue;
       }
@@ -293,7 +294,7 @@ void Reconciler::AddStandby(const Facts& facts, Output& output) const {
     if (!limit.standbys || members.voters.size() < limit.max_voters) continue;
     record->standby = true;
     output.change = RecordChange(members, id, *record);
-    output.description = fmt::format("making a standby: {}", NameOf(members, id));
+    output.description = fmt::format("converting to standby: {}", NameOf(members, id));
     return;
   }
 }
@@ -360,14 +361,14 @@ bool Reconciler::MayRemove(const Facts& facts, MemberId id) {
     const bool suspended = count_reading_ && count_reading_->desired.count == 0;
     if (asked) {
       why_not_removed_[id] =
-          suspended ? "the desired number of members is 0 (suspended), which removes none"
-                    : "the desired number of members is unknown";
+          suspended ? "the desired member count is 0 (suspended), so no members are removed"
+                    : "the desired member count is unknown";
     }
     return false;
   }
   if (IsWanted(options_, count_reading_->desired, record->name)) {
     if (asked) {
-      why_not_removed_[id] = fmt::format("the desired number of members is {}, which includes it",
+      why_not_removed_[id] = fmt::format("the desired member count is {}, which includes it",
                                          count_reading_->desired.count);
     }
     return false;
@@ -409,7 +410,8 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
     output.messages.push_back(
         fmt::format("cannot remove {} yet: {}", Names(facts.members, removable), std::move(why)));
   };
-  if (ExpectsMoreRequests(facts, removable)) return wait("waiting for others that leave, too");
+  if (ExpectsMoreRequests(facts, removable))
+    return wait("waiting for other members that are also leaving");
   std::vector<MemberId> remaining_voters = facts.members.voters;
   for (const MemberId id : removable) std::erase(remaining_voters, id);
   const size_t active = CountActive(remaining_voters, activities_);
@@ -425,8 +427,8 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
         output.successors.insert(id);
     }
     return wait(output.successors.empty()
-                    ? "no remaining voter has caught up to become leader"
-                    : "the leader is among them and transfers leadership first");
+                    ? "no remaining voter has caught up enough to become leader"
+                    : "the leader is one of them and must transfer leadership first");
   }
   raft::MemberChange change;
   for (const MemberId id : removable) {
@@ -435,7 +437,7 @@ void Reconciler::RemoveSurplus(const Facts& facts, const std::vector<MemberId>& 
   change.from = facts.members;
   change.guard = raft::MemberGuard::kQuorumActive;
   output.change = std::move(change);
-  output.description = fmt::format("removing {}: the desired number of members is {}",
+  output.description = fmt::format("removing {}: the desired member count is {}",
                                    Names(facts.members, removable), count_reading_->desired.count);
   for (const MemberId id : removable) why_not_removed_[id] = "the removal is in progress";
 }
@@ -458,8 +460,7 @@ void Reconciler::RemoveUnusedLearner(const Facts& facts, Output& output) const {
     output.change.emplace().from = facts.members;
     output.change->targets = {{.id = id, .role = raft::TargetRole::kRemoved, .record = {}}};
     output.description = fmt::format(
-        "removing {}: it does not answer, and the voter that it was "
-        "to replace is back",
+        "removing {}: it is unreachable, and the voter that it was meant to replace has recovered",
         NameOf(facts.members, id));
     return;
   }

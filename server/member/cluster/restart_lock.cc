@@ -34,8 +34,8 @@ void RestartLockManager::Update(const Facts& facts) {
   });
   if (!facts.held) {
     tracked_.reset();
-  } else if (!tracked_ || tracked_->permit != *facts.held) {
-    tracked_ = Tracked{.permit = *facts.held, .since = facts.now};
+  } else if (!tracked_ || tracked_->lock != *facts.held) {
+    tracked_ = Tracked{.lock = *facts.held, .since = facts.now};
   }
 }
 
@@ -51,7 +51,7 @@ RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock
   if (holds_lock || AllStopForUnknownReason(facts)) return {.verdict = Verdict::kGranted};
   if (facts.held && facts.held->member_id() != id) {
     return {.verdict = Verdict::kWait,
-            .reason = fmt::format("{} is restarting; waiting for it for one minute at most",
+            .reason = fmt::format("{} is restarting; waiting up to one minute for it",
                                   NameOf(facts.members, facts.held->member_id()))};
   }
   if (facts.members.IsJoint()) {
@@ -67,18 +67,18 @@ RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock
   if (too_few_voters || IsMajority(active, facts.members.voters)) {
     return {.verdict = Verdict::kRecord};
   }
-  return {
-      .verdict = Verdict::kWait,
-      .reason = fmt::format("without this member only {} of {} voters would be active: no quorum",
-                            active, facts.members.voters.size())};
+  return {.verdict = Verdict::kWait,
+          .reason = fmt::format(
+              "without this member only {} of {} voters would be active, which is not a quorum",
+              active, facts.members.voters.size())};
 }
 
 std::optional<RestartLock> RestartLockManager::Overdue(const Facts& facts) {
   Update(facts);
   if (!tracked_) return std::nullopt;
-  const bool gone = !facts.members.IsMember(tracked_->permit.member_id());
+  const bool gone = !facts.members.IsMember(tracked_->lock.member_id());
   if (!gone && facts.now - tracked_->since < kRestartLockLifetime) return std::nullopt;
-  return tracked_->permit;
+  return tracked_->lock;
 }
 
 }  // namespace kv::cluster

@@ -45,7 +45,7 @@ class RestartLockManager {
     absl::Duration at;
   };
   struct Tracked {
-    RestartLock permit;
+    RestartLock lock;
     absl::Duration since;
   };
 

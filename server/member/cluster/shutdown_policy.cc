@@ -36,7 +36,7 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
       return output;
     }
     if (facts.leaderless >= options_.leaderless_max) {
-      Finish(fmt::format("the cluster has had no leader for {} that could grant a permit",
+      Finish(fmt::format("the cluster has had no leader for {} to grant the restart lock",
                          Seconds(facts.leaderless)),
              output);
       return output;
@@ -57,10 +57,10 @@ ShutdownPolicy::Output ShutdownPolicy::Tick(absl::Duration now, const Facts& fac
 // Waits for the first read of the desired member count, and assumes a restart if it times out.
 void ShutdownPolicy::AwaitCount(absl::Duration now, Output& output) {
   if (step_ == Step::kBegin) {
-    Enter(Step::kReadCount, now, "the desired number of members");
+    Enter(Step::kReadCount, now, "the desired member count");
     if (!options_.ordinal) Begin(now, StopReason::kRestart, output);
   } else if (step_ == Step::kReadCount && now - step_began_ >= kFirstCountReadTimeout) {
-    output.lines.emplace_back("cannot read the desired number of members; assuming a restart");
+    output.lines.emplace_back("cannot read the desired member count; assuming a restart");
     Begin(now, StopReason::kUnknown, output);
   }
 }
@@ -78,24 +78,25 @@ ShutdownPolicy::Output ShutdownPolicy::DesiredRead(absl::Duration now, const Des
     // too.
     if (step_ == Step::kReadCount && count.kind == DesiredCount::Kind::kDenied) {
       output.lines.push_back(
-          fmt::format("no permission to read the desired number of members, as during an "
-                      "uninstall; assuming a restart: {}",
+          fmt::format("cannot read the desired member count (permission denied, as during an "
+                      "uninstall); assuming a restart: {}",
                       count.reason));
       Begin(now, StopReason::kUnknown, output);
     }
     return output;
   }
   if (count.count == 0) {
-    Finish("the desired number of members is 0: all stop and remain members", output);
+    Finish("the desired member count is 0, so all pods stop but remain members", output);
     return output;
   }
   const StopReason plan =
       count.Wants(*options_.ordinal) ? StopReason::kRestart : StopReason::kLeave;
   if (step_ != Step::kReadCount && plan == plan_) return output;
   if (plan == StopReason::kLeave) {
-    output.lines.push_back(fmt::format(
-        "leaving the cluster: {} members are desired, from slot {} on, and this is slot {}",
-        count.count, count.first, *options_.ordinal));
+    output.lines.push_back(
+        fmt::format("leaving the cluster: the desired member count is {}, starting at ordinal {}, "
+                    "and this pod has ordinal {}",
+                    count.count, count.first, *options_.ordinal));
   }
   Begin(now, plan, output);
   return output;
@@ -107,8 +108,8 @@ void ShutdownPolicy::Begin(absl::Duration now, StopReason plan, Output& output) 
   if (plan == StopReason::kLeave) return BeginDelay(now, "draining clients before leaving", output);
   if (is_past_lock) return;
   if (options_.guard_max_wait == absl::ZeroDuration())
-    return BeginDelay(now, "it remains a member", output);
-  Enter(Step::kRestartLock, now, "the leader's permit to stop");
+    return BeginDelay(now, "keeping the cluster membership", output);
+  Enter(Step::kRestartLock, now, "the restart lock");
 }
 
 void ShutdownPolicy::Enter(Step step, absl::Duration now, std::string_view waits_for) {
@@ -127,8 +128,8 @@ void ShutdownPolicy::Ask(absl::Duration now, Output& output) {
 }
 
 absl::Duration ShutdownPolicy::LeaveDeadline() const {
-  // If the leader refused the removal, keep voting until shortly before the grace period ends.
-  if (removal_refused_ && options_.grace_period > kGraceMargin) {
+  // If the leader rejected the removal, keep voting until shortly before the grace period ends.
+  if (removal_rejected_ && options_.grace_period > kGraceMargin) {
     return std::max(options_.grace_period - kGraceMargin, step_began_ + kLeaveTimeout);
   }
   return step_began_ + kLeaveTimeout;
@@ -140,7 +141,8 @@ void ShutdownPolicy::CheckTimeouts(absl::Duration now, Output& output) {
   const absl::Duration waited = now - step_began_;
   if (step_ == Step::kRestartLock && (killed_soon || waited >= options_.guard_max_wait)) {
     BeginDelay(now,
-               fmt::format("no permit within {}; last reason: {}", Seconds(waited), waits_for_),
+               fmt::format("restart lock not acquired within {}; last reason: {}", Seconds(waited),
+                           waits_for_),
                output);
   } else if (step_ == Step::kLeave && (killed_soon || now >= LeaveDeadline())) {
     Finish(fmt::format("not removed within {}; the leader will remove it later; last reason: {}",
@@ -158,19 +160,19 @@ ShutdownPolicy::Output ShutdownPolicy::OnLeaderResponse(absl::Duration now, Stop
   if (step_ != (leaves ? Step::kLeave : Step::kRestartLock)) return output;
   if (answer.ok()) {
     if (leaves) {
-      Finish("it was removed from the cluster", output);
+      Finish("removed from the cluster", output);
     } else {
-      BeginDelay(now, "the leader permits it; it remains a member", output);
+      BeginDelay(now, "restart lock acquired; keeping the cluster membership", output);
     }
     return output;
   }
-  if (leaves) removal_refused_ = absl::IsFailedPrecondition(answer);
+  if (leaves) removal_rejected_ = absl::IsFailedPrecondition(answer);
   waits_for_ = Message(answer);
   if (last_logged_at_ && now - *last_logged_at_ < kReportInterval) return output;
   last_logged_at_ = now;
-  output.lines.push_back(fmt::format(
-      "waiting {}: {}", leaves ? "to be removed from the cluster" : "for the permit to stop",
-      waits_for_));
+  output.lines.push_back(
+      fmt::format("waiting {}: {}",
+                  leaves ? "to be removed from the cluster" : "for the restart lock", waits_for_));
   return output;
 }
 

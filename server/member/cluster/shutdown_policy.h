@@ -96,7 +96,7 @@ class ShutdownPolicy {
   absl::Duration step_began_;
   std::optional<absl::Duration> last_request_at_;     // Time of the last request in this step.
   std::optional<absl::Duration> last_count_read_at_;  // Time of the last read of the desired count.
-  bool removal_refused_ = false;  // The leader rejected the last request to remove this member.
+  bool removal_rejected_ = false;  // The leader rejected the last request to remove this member.
   std::optional<absl::Duration> last_logged_at_;
   std::string waits_for_;
 };

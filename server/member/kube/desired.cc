@@ -53,13 +53,13 @@ DesiredCount ReadSpec(const std::string& body) {
     if (!object.contains(at) || !object[at].is_number_integer() || object[at] < 0) return {};
     return object[at].get<uint64_t>();
   };
-  if (!object.is_object()) return Unknown("the response of the API server is not a JSON object");
+  if (!object.is_object()) return Unknown("the API server's response is not a JSON object");
   if (object.contains(nlohmann::json::json_pointer("/metadata/deletionTimestamp"))) {
     return {.kind = DesiredCount::Kind::kEnding, .reason = "the StatefulSet is being deleted"};
   }
   const std::optional<uint64_t> replicas = number("/spec/replicas");
   if (!replicas || *replicas > kReplicasMax) {
-    return Unknown("the response of the API server has no valid spec.replicas");
+    return Unknown("the API server's response has no valid spec.replicas");
   }
   return {.kind = DesiredCount::Kind::kCount,
           .count = *replicas,
@@ -72,7 +72,7 @@ DesiredCount ReadNumberFile(const std::string& path) {
   if (!text) return Unknown(fmt::format("cannot read {}", path));
   const std::optional<uint64_t> count = ParseNumber<uint64_t>(*text);
   if (!count || *count > kReplicasMax) {
-    return Unknown(fmt::format("{} must contain a whole number from 0 to {}", path, kReplicasMax));
+    return Unknown(fmt::format("{} must contain an integer from 0 to {}", path, kReplicasMax));
   }
   return {.kind = DesiredCount::Kind::kCount, .count = *count};
 }

@@ -44,8 +44,8 @@ absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& 
       !names_cluster || (marker.cluster_id != 0 && (phase == "forming" || phase == "formed"));
   if (!valid || std::ranges::count(marker.superseded, 0U) > 0) {
     return DataLoss(
-        "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" superseded=\"{}\"; "
-        "somebody edited it, so restore the old values",
+        "the ConfigMap {} has invalid values: clusterId=\"{}\" phase=\"{}\" superseded=\"{}\"; if "
+        "it was edited, restore the old values",
         name, id, phase, superseded);
   }
   if (!names_cluster) return marker;
@@ -103,8 +103,8 @@ absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiResponse>& answer) c
     return Unavailable("cannot access the ConfigMap {}: {}", options_.name, Describe(*answer));
   }
   return NotFound(
-      "the ConfigMap {0}, which records whether a cluster exists, is missing; next: \"kubectl "
-      "create configmap -n {1} {0}\" if there was never a cluster; otherwise add its id with "
+      "the ConfigMap {0}, which records whether a cluster exists, is missing. Next: run \"kubectl "
+      "create configmap -n {1} {0}\". If a cluster has existed before, add its ID with "
       "--from-literal=clusterId=ID --from-literal=phase=formed",
       options_.name, options_.name_space);
 }

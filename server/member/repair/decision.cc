@@ -61,7 +61,7 @@ PeerHealth SummarizePeers(const Facts& facts) {
 std::string HowToReplace(const Facts& facts) {
   if (facts.discovers) return "stop the member, move its data directory away, and start it.";
   return fmt::format(
-      "stop this member, and move {} away. At another member, run `kvctl member remove {:x}` and "
+      "stop this member and move {} away. On another member, run `kvctl member remove {:x}` and "
       "`kvctl member add {} --peer-urls={}`. Start this member with the settings that the last "
       "command prints.",
       facts.data_dir, facts.self.member_id(), ShellQuoted(facts.self.name()),
@@ -79,14 +79,15 @@ std::string HowToSaveData(const Facts& facts) {
   }
   if (facts.backup_url.empty()) {
     text +=
-        "If you have a snapshot, `kvctl snapshot restore SNAPSHOT --data-dir NEW` restores it. ";
+        "If you have a snapshot, restore it with `kvctl snapshot restore SNAPSHOT --data-dir "
+        "NEW`. ";
   } else {
     const std::string& key = facts.backup_key_file;
-    text += fmt::format("`kvctl backup restore {}{} --data-dir NEW` restores the backup. ",
+    text += fmt::format("Restore the backup with `kvctl backup restore {}{} --data-dir NEW`. ",
                         ShellQuoted(facts.backup_url),
                         key.empty() ? "" : " --key-file " + ShellQuoted(key));
   }
-  return text + "`kvctl recover plan` prints all steps.";
+  return text + "Run `kvctl recover plan` for the full procedure.";
 }
 
 Decision Automatic(std::string_view what, Action action = Action::kWait) {
@@ -98,20 +99,21 @@ Decision Manual(std::string next_step, Action action = Action::kWait) {
 }
 
 Decision Rejoin() {
-  return Automatic("The member joins the cluster again by itself, with a new id.");
+  return Automatic("The member will rejoin the cluster automatically under a new ID.");
 }
 
 // Decides for a running member whose log is corrupt. It gives up its ID only if the others can do
 // without it.
 Decision DecideForRunningLog(const PeerHealth& peers) {
   if (peers.quorum && peers.healthy_voter) {
-    return Automatic("The member gives up its id as soon as a sound member leads.",
+    return Automatic("The member will retire its ID as soon as there is a healthy leader.",
                      peers.healthy_leader ? Action::kRetireId : Action::kWait);
   }
   return Manual(
-      fmt::format("The cluster needs this member, so it goes on, but may fail to start again. {}",
-                  peers.all_responded ? "Save its data now with `kvctl snapshot save FILE`."
-                                      : "Start the members that are down."),
+      fmt::format(
+          "The cluster needs this member, so it keeps running, but it may fail to restart. {}",
+          peers.all_responded ? "Save its data now with `kvctl snapshot save FILE`."
+                              : "Start the members that are down."),
       Action::kRewrite);
 }
 
@@ -126,47 +128,46 @@ Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
   if (log_corrupt && peers.other_cluster != 0 && !peers.healthy_leader) {
     return Manual(
         fmt::format("The history may have forked: other members belong to cluster {:x}, which may "
-                    "lack writes of this disk. "
-                    "Keep a copy of {}. `kvctl recover plan` prints the choices.",
+                    "lack some of this member's writes. Keep a copy of {}, and run `kvctl recover "
+                    "plan` to see your options.",
                     peers.other_cluster, facts.data_dir));
   }
   if (peers.healthy_learner != 0 && !peers.healthy_voter && facts.votes) {
     return Manual(
-        fmt::format("Only a learner has a sound copy. Run `kvctl member promote {:x}`, so that it "
-                    "can lead and repair this member.",
+        fmt::format("Only a learner has a healthy copy. Run `kvctl member promote {:x}` so that it "
+                    "can become leader and repair this member.",
                     peers.healthy_learner));
   }
   if (is_last_copy) {
-    return Manual("No other member has a sound copy, so nothing is deleted. " +
+    return Manual("No other member has a healthy copy, so kvd keeps the corrupt files. " +
                   HowToSaveData(facts));
   }
   if (facts.repair_record.suspect) {
-    return Manual(
-        fmt::format("This would be the third repair within a day, so the hardware is suspect, and "
-                    "the member stays out. "
-                    "To allow another repair, stop the member, delete {}/repairs, and start it. {}",
-                    facts.data_dir,
-                    peers.healthy_leader && (peers.quorum || !facts.votes)
-                        ? "To replace the disk instead, " + HowToReplace(facts)
-                        : "Do not replace the disk yet, because the others cannot do without it."));
+    return Manual(fmt::format(
+        "This would be the third repair within a day, so the hardware is suspect and automatic "
+        "repair is suspended. To allow another repair, stop the member, delete {}/repairs, and "
+        "start it. {}",
+        facts.data_dir,
+        peers.healthy_leader && (peers.quorum || !facts.votes)
+            ? "To replace the disk instead, " + HowToReplace(facts)
+            : "Do not replace the disk yet, because the cluster still needs this member."));
   }
   if (!peers.healthy_leader) {
     if (peers.quorum && peers.healthy_voter)
-      return Automatic("The member waits until a sound member leads.");
+      return Automatic("The member is waiting for a healthy leader.");
     return Manual(
-        "A repair needs a sound leader, and nothing is deleted until then. Start the members that "
-        "are down, if any. If that does not help, run `kvctl recover plan`.");
+        "A repair requires a healthy leader, and kvd keeps the corrupt files until then. Start the "
+        "members that are down, if any. If that does not help, run `kvctl recover plan`.");
   }
   // The message rounds the missing space up to a multiple of 100 MiB.
   if (!log_corrupt && facts.missing_bytes > 0) {
-    return Manual(
-        fmt::format("The disk is too full for a repair. Enlarge it, or free {} MiB on it.",
-                    ((facts.missing_bytes >> 20) / 100 + 1) * 100));
+    return Manual(fmt::format("The disk is too full for a repair. Expand it or free {} MiB.",
+                              ((facts.missing_bytes >> 20) / 100 + 1) * 100));
   }
   if (!log_corrupt) {
     return Automatic(
-        "The member repairs itself with a snapshot. That needs free space for a second copy of "
-        "the data.");
+        "The member will repair itself from a snapshot, which needs free space for a second copy "
+        "of the data.");
   }
   if (facts.discovers) return Rejoin();
   return Manual("The member must not vote again. Check its disk. Then " + HowToReplace(facts));
@@ -174,20 +175,20 @@ Decision DecideForCorruption(const Facts& facts, const PeerHealth& peers) {
 
 Decision DecideForOutage(const Facts& facts, const PeerHealth& peers) {
   return Manual(fmt::format(
-      "New files can't be written or read back either ({}), so this looks like a disk outage "
+      "New files cannot be written or read back either ({}), so this looks like a disk outage "
       "rather than corruption. The member keeps its ID and its files, and resumes automatically "
       "when the disk works again. Check the disk and its mount. {}",
       facts.outage,
       peers.healthy_leader && peers.quorum
           ? "If the disk has failed permanently, " + HowToReplace(facts)
-          : "Do not replace the disk yet, because the others cannot do without it."));
+          : "Do not replace the disk yet, because the cluster still needs this member."));
 }
 
 }  // namespace
 
 Decision DecideRepair(const Facts& facts) {
   constexpr std::string_view kRetries =
-      "The member reads its files again, and goes on by itself if the error passes.";
+      "The member retries the read and recovers automatically if the error is transient.";
   const bool is_empty =
       facts.self.cluster_id() == 0 && cluster::StateOf(facts.self) != cluster::State::kHalted;
   if (is_empty) return Rejoin();
@@ -201,7 +202,7 @@ Decision DecideRepair(const Facts& facts) {
   if (decision.action == Action::kRetireId && !facts.discovers &&
       facts.repair_record.log_corruption.transient())
     decision = Manual("Check its disk. Then " + HowToReplace(facts), Action::kRewrite);
-  decision.next_step = fmt::format("{} If the error stays: {}", kRetries, decision.next_step);
+  decision.next_step = fmt::format("{} If the error persists: {}", kRetries, decision.next_step);
   return decision;
 }
 

@@ -38,7 +38,7 @@ void RepairRecord::UpdateSuspect(absl::Time now) {
 absl::StatusOr<RepairRecord> RepairRecord::Read(rocksdb::Env* env, const std::string& path) {
   const absl::StatusOr<std::optional<Record>> record = ReadRecord(env, path, kRepairRecordKind);
   if (IsTransientDiskError(record.status())) {
-    return Annotate(record.status(), "{}; if only this file stays unreadable, move it away",
+    return Annotate(record.status(), "{}; if only this file remains unreadable, move it away",
                     Message(record.status()));
   }
   if (!record.ok() || !*record) {

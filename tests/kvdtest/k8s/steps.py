@@ -279,7 +279,7 @@ def restore_first_pod(release, lost, **values):
     await_condition("one pod", lambda: len(release.pods()) == 1 or "more")
     # With local volumes, the empty volume of kvd-0 may be on another node than the backup.
     lose_volumes(release, ["kvd-0"])
-    await_said(release, ["kvd-0"], "no disk holds data, but cluster")
+    await_said(release, ["kvd-0"], "all members are empty, but cluster")
     in_pod(release, "kvd-0", "recover", "forget", lost)
 
 

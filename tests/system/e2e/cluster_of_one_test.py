@@ -12,7 +12,7 @@ from kvdtest.cluster import Cluster, as_service_user, await_condition
 from kvdtest.environment import BIN
 from kvdtest.members import identity, joiners, voters
 
-GIVES_UP = "giving up the cluster of one"
+GIVES_UP = "discarding the single-member cluster"
 
 
 def start_alone(member, *flags, **options):
@@ -153,7 +153,7 @@ def test_an_added_member_gives_up_its_cluster_and_the_first_one_keeps_its_own(ne
     first.start()
     added.start("--initial-cluster-state=existing")
     check_one_cluster(cluster)
-    assert first.log().count("log and state are open") == 2  # Once for each start.
+    assert first.log().count("opened the log and state") == 2  # Once for each start.
     # The cluster shrinks to one, and the list is stale.
     cluster.kvctl("member", "remove", identity(added)[1], endpoints=first.endpoint)
     assert added.await_exit() == 0

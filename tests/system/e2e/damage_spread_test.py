@@ -41,7 +41,7 @@ def damage_during_backup(cluster, verify="0s"):
     write(cluster, "put", "k", LARGE)
     name = flip(member)
     cluster.kvctl("put", "later", "x")
-    member.await_log(f"damaged disk: .*{name}|the base is complete: revision=3")
+    member.await_log(f"disk corruption: .*{name}|the base is complete: revision=3")
     return name
 
 
@@ -89,7 +89,7 @@ def test_a_damaged_value_gets_into_no_backup():
         name = damage_during_backup(cluster)
         assert save(member, "damaged.db", check=False).returncode != 0
         assert not (member.folder / "damaged.db").exists()
-        assert re.search(f"damaged disk: .*{name}", member.log())
+        assert re.search(f"disk corruption: .*{name}", member.log())
         member.stop()
         url = f"file://{member.folder}/backup"
         backup("verify", url)

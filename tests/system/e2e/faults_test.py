@@ -79,7 +79,7 @@ def test_a_member_that_cannot_read_fails_no_write_of_etcds_client(new_cluster):
     cluster.await_healthy()
     disks[sick].begin("eio")
     cluster.kvctl("put", "large", "--ignore-value", endpoints=sound.endpoint)
-    sick.await_log("damaged disk: ")
+    sick.await_log("disk corruption: ")
     await_condition("a refusal", lambda: "this member is damaged" in str(Client(sick).ask("KV/Put", key="other")))
     # The client sends each request to its next endpoint.
     endpoints = f"--endpoints={sick.endpoint},{sound.endpoint}"
@@ -115,7 +115,7 @@ def test_a_disk_that_cannot_be_read_fails_requests_but_clients_see_no_paths(new_
     put = cluster.kvctl("put", "k19", "--ignore-value", check=False, timeout="2s")
     assert str(member.data_dir) not in put.stderr
     assert put.returncode != 0
-    assert re.search("damaged disk: .*Input/output error", member.log())
+    assert re.search("disk corruption: .*Input/output error", member.log())
     member.kill()
     disk.end("eio")
     disk.start_member()
@@ -204,5 +204,5 @@ def test_a_corrupt_log_is_reported_with_its_file_and_a_remedy(cluster):
     logs[-1].write_bytes(data)
     victim.start()
     victim.await_log("kvctl member remove")
-    assert re.search(r"damaged disk: .*/log", victim.log())
+    assert re.search(r"disk corruption: .*/log", victim.log())
     cluster.await_healthy([m for m in cluster.members if m is not victim])

@@ -159,7 +159,7 @@ def test_an_old_copy_of_a_disk_is_refused_and_returns_as_a_new_member():
         old.start()
         assert old.await_exit() == 1
         assert re.search(
-            r"this disk is older than what its member acknowledged: its "
+            r"the data directory is missing acknowledged writes: its "
             r"log ends at entry \d+, but member [0-9a-f]+ knows that",
             old.log(),
         )
@@ -186,7 +186,7 @@ def test_the_volume_of_another_member_halts_a_process_without_ending_it():
             member.data_dir.rename(member.folder / "aside")
         (second.folder / "aside").rename(first.data_dir)
         first.start()
-        first.await_log(r'HALTED: .* holds the data of "m2", and this is "m1"', times=2)
+        first.await_log(r'HALTED: .* contains the data of "m2", but this member is "m1"', times=2)
         assert first.process.poll() is None
         assert first.stop() == 0
         # With the right volumes both members recover.
@@ -206,11 +206,11 @@ def test_a_cluster_that_was_created_with_a_list_admits_only_added_members(new_cl
     await_condition(
         "the refusal",
         lambda: (
-            "admits only members that were added"
+            "members must be added before they can join"
             in cluster.kvctl("status", endpoints=stranger.endpoint, check=False, timeout="2s").stdout
         ),
     )
-    first.await_log('refused a process that asked to join: name="stranger"')
+    first.await_log('rejected a join request: name="stranger"')
     listed = cluster.kvctl("member", "list", endpoints=first.endpoint).stdout
     assert len(listed.splitlines()) == 1
     assert not (stranger.data_dir / "member").exists()
@@ -220,7 +220,7 @@ def test_a_single_listed_member_founds_a_cluster_only_with_initial_cluster_state
     with joiners(1) as cluster:
         alone = cluster.members[0]
         alone.start()
-        alone.await_log(r"would found alone.*start it once with --initial-cluster-state=new")
+        alone.await_log(r"would bootstrap a cluster alone.*start it once with --initial-cluster-state=new")
         assert identity(alone) is None
         assert alone.stop() == 0
         alone.start("--initial-cluster-state=new")
@@ -260,7 +260,7 @@ def test_a_process_that_reaches_itself_says_which_name_it_needs(stack):
     cluster = stack.enter_context(joiners(1, flags=["--initial-cluster-state=new"]))
     (member,) = cluster.members
     member.start("--name=other")
-    advice = "if the entry of --join means this machine, set --name=m1"
+    advice = "refers to this machine, set --name=m1"
     await_condition("the advice", lambda: advice in cluster.kvctl("status", check=False).stdout)
     member.stop()
     member.start("--name=m1")

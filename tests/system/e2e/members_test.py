@@ -59,7 +59,7 @@ def test_a_learner_is_added_and_promoted_and_replaces_a_member_under_load(cluste
 
     gone.start()
     assert gone.await_exit() == 1
-    assert "was removed from its cluster and cannot come back" in gone.log()
+    assert "was removed from its cluster and cannot rejoin" in gone.log()
     assert sorted(ids_by_name(cluster)) == sorted(m.name for m in rest)
     assert not any(m.get("isLearner") for m in members(cluster))
     assert_acknowledged(cluster, writer.acknowledged)
@@ -160,7 +160,7 @@ def test_an_old_disk_of_a_former_single_member_is_refused_by_the_later_members(n
     assert first.await_exit() == 1
     # The others know it by the length of its log, or by the number of its last start.
     assert re.search(
-        r"this disk is older than what its member acknowledged: "
+        r"the data directory is missing acknowledged writes: "
         r".* but member [0-9a-f]+ (knows that|has seen start)",
         first.log(),
     )
@@ -196,7 +196,7 @@ def test_a_stopping_member_can_wait_until_the_quorum_does_not_need_it(new_cluste
     await_condition(
         "the member to wait for a permit",
         lambda: re.search(
-            "waiting for the permit to stop: without this member only 1 of 3 voters would be active", stops.log()
+            "waiting for the restart lock: without this member only 1 of 3 voters would be active", stops.log()
         ),
     )
     cluster.kvctl("put", "k", "v", endpoints=leader.endpoint)
@@ -204,7 +204,7 @@ def test_a_stopping_member_can_wait_until_the_quorum_does_not_need_it(new_cluste
     assert status == 200 and "[ ]stopping waits for: without this member only 1 of 3" in checks
     down.start()
     assert stops.await_exit() == 0
-    assert "the leader permits it; it remains a member" in stops.log()
+    assert "restart lock acquired" in stops.log()
 
 
 def test_a_member_returns_at_a_new_address(cluster):

@@ -1,5 +1,6 @@
 """Gives real members I/O errors that change no byte. They must return by themselves, with their ids and all writes."""
 
+import re
 import signal
 
 import pytest
@@ -43,7 +44,7 @@ def test_one_read_of_the_log_fails_on_a_listed_follower(new_cluster):
     disks[member].begin("unreadable-once", "/member/log/MANIFEST")
     member.await_log("Input/output error")
     await_unrepaired(cluster)
-    assert "restarts" not in member.log()
+    assert not re.search("restarts|; restarting", member.log())
 
 
 def test_all_io_fails_for_a_while(stack):
@@ -85,7 +86,7 @@ def test_a_member_waits_out_a_long_outage_of_its_disk(stack, paths, restarts):
     disks[member].begin("unreadable", paths)
     if restarts:
         disks[member].start_member()
-    member.await_log("disk outage|never votes again|must not vote again|repairs itself with a snapshot")
+    member.await_log("disk outage|must not vote again|repair itself from a snapshot")
     status = cluster.kvctl("status", check=False)
     assert "disk outage" in status.stdout + status.stderr
     disks[member].end("unreadable")
@@ -103,7 +104,7 @@ def test_a_table_that_stays_unreadable_on_a_working_disk_is_replaced(new_cluster
     member = follower_of(cluster)
     (state,) = member.data_dir.glob("member/state-*")
     disks[member].begin("unreadable", f"/{state.name}/0")  # Its tables have numbers as names.
-    member.await_log("repair: the damaged files are replaced")
+    member.await_log("repair: replaced the corrupt files")
     await_sound(cluster)
 
 
@@ -132,7 +133,7 @@ def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster
         disks[member].start_member()
         member.await_log("HALTED")
     behind.start(f"--force-new-cluster={behind.name}={identity(behind)[0]}")
-    behind.await_log("cannot be read now, and may be newer")
+    behind.await_log("unreadable and may have newer data")
     assert behind.await_exit() == 1
     behind.start()
     plan = await_condition("a plan", lambda: cluster.kvctl("recover", "plan", check=False).stdout)
@@ -166,7 +167,7 @@ def test_a_single_member_returns_when_its_files_do(new_cluster):
     member.stop()
     disk.begin("unreadable", "/repairs")
     disk.start_member()
-    member.await_log("if only this file stays unreadable, move it away")
+    member.await_log("if only this file remains unreadable, move it away")
     (member.data_dir / "repairs").rename(member.folder / "away")
     await_unrepaired(cluster)
 

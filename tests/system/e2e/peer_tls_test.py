@@ -203,7 +203,7 @@ def test_a_running_cluster_gets_a_secret_and_requires_tls(peers, stack):
     assert member.await_exit() == 1
     assert "set --peer-secret-file again" in member.log()
     member.start(peers.secret(member))
-    member.await_log("log and state are open", 3)
+    member.await_log("opened the log and state", 3)
     assert answer_of(member) == b""
 
 

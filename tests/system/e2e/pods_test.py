@@ -42,7 +42,7 @@ def test_a_pod_that_is_scaled_down_leaves_the_cluster_and_exits_0():
         pods.await_members()
         for pod in pods.members[1:]:
             assert pod.exits == [0], pod.log()
-            assert "1 members are desired, from slot 0 on" in pod.log()
+            assert "member count is 1, starting at ordinal 0" in pod.log()
         # With their old volumes the pods return as new members.
         pods.scale(3)
         pods.await_members()
@@ -131,7 +131,7 @@ def test_an_old_volume_of_a_single_member_does_not_lead_after_others_have_joined
         for pod in pods.members[1:]:
             pod.signal(signal.SIGSTOP)
         pods.run(first)
-        first.await_log(r"does not become leader yet; .*no answer yet: kvd-1 \(.*kvd-2 \(")
+        first.await_log(r"not becoming leader yet; .*no response yet: kvd-1 \(.*kvd-2 \(")
         # The previous start may have logged that line too, so the client port need not be open yet.
         await_condition(
             "the refusal of a client",
@@ -143,7 +143,7 @@ def test_an_old_volume_of_a_single_member_does_not_lead_after_others_have_joined
         for pod in pods.members[1:]:
             pod.signal(signal.SIGCONT)
         first.await_log(
-            r"this disk is older than what its member acknowledged: it does not know "
+            r"the data directory is missing acknowledged writes: its member list lacks "
             r"member [0-9a-f]+"
         )
         pods.await_members()

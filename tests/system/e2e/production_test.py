@@ -42,7 +42,7 @@ def test_status_shows_lists_that_differ(stack):
     wrong = right + ",127.0.0.9"
     m1.start()
     m2.start(f"--join={wrong}")
-    waits = f"has a different --join: it lists {wrong}, but this member lists {right}; make them equal"
+    waits = f"has a different --join: it lists {wrong}, but this member lists {right}"
     await_condition("both lists", lambda: waits in cluster.kvctl("status", check=False).stdout)
     restart(m2)
     await_condition("no problem", lambda: problems(m1) == [])

@@ -409,7 +409,7 @@ def test_the_correction_of_a_quota_is_no_fork(stack):
     c.start(flag)
     put(c, "new")
     a.start()
-    a.await_log("asks to join the new cluster|has forked")
+    a.await_log("will join the new cluster|has forked")
     assert "has forked" not in a.log()
     a.await_exit()
 
@@ -435,7 +435,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         # No cluster was lost, so there is nothing to forget.
         forget = cluster.kvctl("recover", "forget", "7", endpoints=first.endpoint, check=False)
         assert forget.returncode == 1
-        assert "there is no marker here" in forget.stderr
+        assert "there is no bootstrap marker" in forget.stderr
         third.start()
         cluster.await_healthy()
         # Now the port serves client requests.
@@ -494,7 +494,7 @@ def test_a_cluster_continues_from_one_of_three_disks_and_the_old_disks_are_put_a
         (third.folder / "old").rename(third.data_dir)
         third.start()
         assert third.await_exit() == 1
-        assert f"cluster {before[0]} was given up, and cluster {after[0]} replaces it" in third.log()
+        assert f"cluster {before[0]} was replaced by cluster {after[0]}" in third.log()
         third.start()
         await_condition(
             "three voters", lambda: voters(cluster) == ["m1", "m2", "m3"] and identity(third)[0] == after[0]

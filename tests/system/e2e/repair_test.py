@@ -227,7 +227,7 @@ def test_a_member_with_different_data(new_cluster):
     cluster = with_values(new_cluster, b"good", b"evil", b"good")
     _, odd, down = cluster.members
     down.start()
-    odd.await_log("repair: the damaged files are replaced")
+    odd.await_log("repair: replaced the corrupt files")
     assert_has_data(odd)
     cluster.await_caught_up()
     shown = shell(blocks(PAGE, "Members have different data")[0], cluster.endpoints)

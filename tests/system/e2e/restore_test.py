@@ -167,7 +167,7 @@ def test_a_member_that_has_not_got_the_data_serves_nobody_and_cannot_go_on_alone
     empty.start()
     assert restored.await_exit() == 1
 
-    check_refuses(empty, "the data of the cluster")
+    check_refuses(empty, "the cluster's data")
     saved = cluster.kvctl(
         "snapshot", "save", str(cluster.folder / "empty.db"), endpoints=empty.endpoint, check=False, timeout="1s"
     )
@@ -259,7 +259,7 @@ def test_a_restored_disk_does_not_serve_beside_a_running_cluster(backups, make):
         first.kill()
         restore_member(first, backups["monday"])
         first.start()
-        first.await_log("refusing to serve: this disk holds a restored backup.* Next: ")
+        first.await_log("refusing to serve: the data directory contains a restored backup.* Next: ")
         check_refuses(first, "is a member of cluster")
         # The operator follows the advice, one machine after the other.
         for member in others:

@@ -39,8 +39,8 @@ def test_a_leader_repairs_its_state_twice_and_then_stays_out(new_cluster):
     writer = write_new_keys(cluster)
     for repairs, key in enumerate(["k150", "k300"], start=1):
         path = flip_value(member, key)
-        member.await_log("repair: the damaged files are replaced", times=repairs)
-        assert re.search(f"damaged disk: .*{path.name}", member.log())
+        member.await_log("repair: replaced the corrupt files", times=repairs)
+        assert re.search(f"disk corruption: .*{path.name}", member.log())
         assert [kept.name for kept in (member.data_dir / "damaged").iterdir()] == [path.parent.name]
         await_sound(cluster)
     assert identity(member) == before
@@ -104,7 +104,7 @@ def test_a_running_member_that_loses_its_log_joins_again():
         before = identity(member)
         writer = write_new_keys(cluster)
         max(member.data_dir.glob("member/log/*.log")).unlink()
-        member.await_log("repair: the damaged files are replaced")
+        member.await_log("repair: replaced the corrupt files")
         await_sound(cluster)
         assert identity(member) != before
         assert (member.data_dir / "damaged/log").is_dir()
@@ -164,7 +164,7 @@ def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     member.stop()
     path = flip_value(member, "k150")
     member.start()
-    advice = await_advice(cluster, "No other member has a sound copy")
+    advice = await_advice(cluster, "No other member has a healthy copy")
     assert path.name in advice
     assert "damaged" in cluster.kvctl("put", "k150", "x", check=False, timeout="2s").stderr
     cluster.kvctl("put", "later", "x")
@@ -188,7 +188,7 @@ def test_the_plan_collects_the_keys_of_members_that_are_all_damaged(new_cluster)
     for member, key in zip(cluster.members, ["k050", "k150", "k300"]):
         flip_value(member, key)
         member.start()
-    await_advice(cluster, "No other member has a sound copy")
+    await_advice(cluster, "No other member has a healthy copy")
     plan = cluster.kvctl("recover", "plan", check=False).stdout
     exports = [
         cluster.kvctl("export", "--skip-unreadable", endpoints=endpoint, check=False)

@@ -121,7 +121,7 @@ def test_a_file_system_without_a_size_is_not_full(folder):
         last.stop()  # Without its state, this member needs room for a snapshot.
         next(last.data_dir.glob("member/state-*/CURRENT")).unlink()
         last.start()
-        last.await_log("the damaged files are replaced")
+        last.await_log("replaced the corrupt files")
 
 
 def test_low_disk_space_rejects_writes_only_while_it_lasts():
@@ -162,7 +162,7 @@ def test_locks_work_while_one_disk_is_short_and_another_voter_is_down():
             Client(healthy).do("KV/Put", key=f"bulk/{number}", value=os.urandom(500_000))
         other_program = stack.enter_context(tempfile.TemporaryFile(dir=short.data_dir))
         os.posix_fallocate(other_program.fileno(), 0, shutil.disk_usage(short.data_dir).free - (40 << 20))
-        short.await_log("the disk is short of space")
+        short.await_log("the disk is low on space")
 
         stopped.stop()
         await_condition("the warning", lambda: "stands in" in cluster.kvctl("status", check=False).stderr)

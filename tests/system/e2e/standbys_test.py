@@ -140,7 +140,7 @@ def test_an_unknown_standby_stops_a_single_voter_only_from_a_listed_address():
         cluster.listed = ["m1", "m2"]
         voter.start()
         voter.await_exit()
-        assert re.search('this disk is older .*does not know member .*"m2"', voter.log())
+        assert re.search('missing acknowledged writes.*lacks member .*"m2"', voter.log())
 
 
 @pytest.mark.parametrize(("kept", "value"), [(0, b"from the old copy"), (1, b"only on the standby")])
@@ -164,7 +164,7 @@ def test_a_single_voter_stops_when_a_returning_standby_shows_that_its_disk_was_o
     cluster.listed = ["m1", "m2"]
     standby.start()
     voter.await_exit()
-    assert re.search('this disk is older .*"m2" knows that entry', voter.log())
+    assert re.search('missing acknowledged writes.*"m2" knows that entry', voter.log())
     assert Client(standby).do("KV/Range", key="k", serializable=True).kvs[0].value == b"only on the standby"
 
     voter.start()
@@ -239,7 +239,7 @@ def test_wrong_standbys_are_repaired_although_they_outnumber_the_voters(start):
     for member in standbys:
         member.start()
     for member in standbys:
-        member.await_log("repair: the damaged files are replaced")
+        member.await_log("repair: replaced the corrupt files")
         cluster.await_healthy([member])
         assert Client(member).do("KV/Range", key="k").kvs[0].value == b"good"
     assert not Client(voter).do("Maintenance/Alarm").alarms

@@ -132,7 +132,7 @@ def test_a_refused_order_stays_refused_and_the_plan_prints_a_new_one(cluster):
         other.kill()
     flip(member.data_dir / "refused-orders", 30)
     member.start(order)
-    member.await_log("this order was refused before")
+    member.await_log("this value was rejected before")
     others[0].start()
     assert cluster.kvctl("get", "k", endpoints=member.endpoint).stdout == "v"
     others[0].kill()
@@ -260,7 +260,7 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     put_into_backup(cluster, "unrelated")
     lose_disks(cluster)
     cluster.flags.append(RESTORE)
-    await_waiting(cluster, "unclear which state there is the newest")
+    await_waiting(cluster, "unclear which state is the newest")
 
 
 def test_no_backup_is_restored_beside_a_member_that_the_list_lacks(new_cluster, folder):
@@ -381,6 +381,6 @@ def test_a_failed_read_revives_no_refused_order(cluster):
     disk = DiskFaults(member)
     disk.begin("unreadable", "/refused-orders")
     member.start(order + ":2", prefix=disk.prefix)
-    member.await_log("stays unreadable, remove --force-new-cluster|refused before")
+    member.await_log("remains unreadable, remove --force-new-cluster|rejected before")
     member.stop()
     assert dry_run(member, order) == ("resume", 0)

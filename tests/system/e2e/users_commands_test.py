@@ -155,7 +155,7 @@ def test_a_process_that_is_not_a_member_answers_without_a_login():
 
         await_condition("the status of m1", lambda: "waits for: " in ask("status"))
         assert "none of the processes that answer has data" in ask("recover plan")
-        assert "there is no marker here" in ask("recover forget 7")
+        assert "there is no bootstrap marker" in ask("recover forget 7")
         assert "no member serves here: " in ask("get k --dial-timeout=100ms")
 
 
@@ -174,7 +174,7 @@ def test_a_process_that_is_not_a_member_needs_the_password_of_root_from_its_file
         file.write_text("r:s\n")
         for command, answer in (
             ("recover plan", "none of the processes that answer has data"),
-            ("recover forget 7", "there is no marker here"),
+            ("recover forget 7", "there is no bootstrap marker"),
         ):
             for login, expected in (
                 ("", "needs the password of root"),

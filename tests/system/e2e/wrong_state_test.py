@@ -14,7 +14,7 @@ from kvdtest.falsify import falsify
 
 OFTEN = "--compact-hash-check-time=1s"
 NEVER = "--compact-hash-check-time=1h"
-REPAIRED = "repair: the damaged files are replaced"
+REPAIRED = "repair: replaced the corrupt files"
 
 
 def large_value(revision):
@@ -74,7 +74,7 @@ def test_a_state_and_its_copy_do_not_outvote_the_right_member(new_cluster):
     restart(right, OFTEN)
     make_leader(right)
     right.await_log("data corruption")
-    assert "counts as damaged" not in right.log()
+    assert "marking that member as corrupt" not in right.log()
     await_condition("the alarm", lambda: "CORRUPT" in cluster.kvctl("alarm", "list").stdout)
     assert [value_at(member) for member in cluster.members] == ["evil", "evil", "good"]
     # These are the steps of docs/operate/recovery.md for an operator who knows the right member.
@@ -171,20 +171,20 @@ def with_bad_values(new_cluster):
 
 def test_a_bad_large_value_is_not_copied(with_bad_values):
     assert ask(with_bad_values, "snapshot", "save", "-", text=False).returncode != 0
-    with_bad_values.await_log("damaged disk: .*no valid value")
+    with_bad_values.await_log("disk corruption: .*no valid value")
 
 
 def test_a_single_member_is_damaged_until_its_bad_values_are_gone(with_bad_values):
     member = with_bad_values
     assert ask(member, "get", "k3").returncode == 1
-    member.await_log("damaged disk: .*no valid value")
+    member.await_log("disk corruption: .*no valid value")
     restart(member)
-    member.await_log("damaged disk: .*of revision 2")  # The scrub has read the values too.
-    assert "sound again" not in member.log()
+    member.await_log("disk corruption: .*of revision 2")  # The scrub has read the values too.
+    assert "is healthy again" not in member.log()
     await_condition("the other key", lambda: value_at(member, "other") == "v")
     member.cluster.kvctl("del", "k", "--prefix")
     member.cluster.kvctl("compaction", "5")
-    member.await_log("sound again")
+    member.await_log("is healthy again")
 
 
 @pytest.mark.parametrize("noticed", [False, True])
@@ -198,7 +198,7 @@ def test_a_bad_value_does_not_prevent_a_forced_recovery(new_cluster, noticed):
     lost.kill()
     if noticed:
         assert value_at(last) == ""
-        last.await_log("damaged disk: .*no valid value")
+        last.await_log("disk corruption: .*no valid value")
     order = await_condition("a plan", lambda: re.search(r"--force-new\S+", ask(last, "recover", "plan").stdout))
     assert ("delete the keys" in order.string) == noticed
     restart(last, order[0])

@@ -42,7 +42,7 @@ def test_rolling_restart_with_a_pod_down(release, report):
         release.k("rollout", "restart", "statefulset/kvd")
         await_condition(
             "a pod that waits for its permit",
-            lambda: any("waiting for the permit" in release.log(pod) for pod in release.pods()) or "none",
+            lambda: any("waiting for the restart lock" in release.log(pod) for pod in release.pods()) or "none",
         )
         settle(load)
         release.k("delete", "pod", "kvd-0", "--grace-period=0", "--force")

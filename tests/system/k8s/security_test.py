@@ -115,7 +115,7 @@ def test_tls_and_users(release, report):
     header = json.loads(in_pod(release, "kvd-0", "get", "k", "--count-only", "-w", "json").stdout)["header"]
     pods = sorted(release.pods())
     lose_volumes(release, pods)
-    await_said(release, pods, "no disk holds data, but cluster")
+    await_said(release, pods, "all members are empty, but cluster")
     in_pod(release, "kvd-0", "recover", "plan")
     in_pod(release, "kvd-0", "recover", "forget", f"{header['cluster_id']:x}")
     release.ready(3)

@@ -268,7 +268,7 @@ def test_restore_from_a_local_file(release, folder, report):
     in_pod(release, "kvd-0", "put", "k", "v")
     assert kvctl(release.endpoint(), "snapshot", "save", folder / "last.db", timeout="60s").returncode == 0
     lose_volumes(release, pods := sorted(release.pods()))
-    await_said(release, pods, "no disk holds data, but cluster")
+    await_said(release, pods, "all members are empty, but cluster")
     (text,) = blocks("docs/operate/kubernetes-recovery.md", "From a file on your machine")
     *first, forget, wait, send = (
         text.replace("1f2e3d4c5b6a7988", f"{lost:x}").replace("last.db", f"{folder}/last.db").splitlines()

@@ -103,7 +103,7 @@ def test_a_damaged_volume_is_repaired(options, report):
                 release.in_volume("kvd-1", f"for file in /volume/data/member/{files}; do echo x > $file; done")
                 began = time.monotonic()
                 release.k("delete", "pod", "kvd-1", "--grace-period=0", "--force")
-                await_condition("a repair", lambda: "the damaged files are replaced" in release.log("kvd-1") or "none")
+                await_condition("a repair", lambda: "replaced the corrupt files" in release.log("kvd-1") or "none")
                 release.await_members(3)
                 release.ready(3)
                 assert (release.ids() == ids) == keeps_id, (
@@ -266,7 +266,7 @@ def test_all_volumes_are_lost(release, report):
     def lose_all():
         cluster = release.cluster_id()
         lose_volumes(release, pods)
-        await_said(release, pods, "no disk holds data, but cluster")
+        await_said(release, pods, "all members are empty, but cluster")
         return f"{int(cluster):x}"
 
     # With the backup. Its claim can be mounted on one node only: one pod begins, others join it.
@@ -307,7 +307,7 @@ def test_old_copies_of_volumes(release, report):
         release.k("delete", "pod", "kvd-2")
         await_condition(
             "the old copy to be found out",
-            lambda: ("is older than what its member acknowledged" in release.log("kvd-2")) or "silent",
+            lambda: ("is missing acknowledged writes" in release.log("kvd-2")) or "silent",
         )
         await_condition(
             "a new member id", lambda: release.ids().get("kvd-2") not in (ids["kvd-2"], None) or release.ids()
@@ -372,7 +372,7 @@ def test_restore_from_s3(options, report):
             times, numbers = load.acknowledged_at, load.acknowledged
             await_condition("45 s of writes", lambda: times[numbers[-1]] - times[numbers[0]] > 45)
             lose_volumes(release, pods)
-            await_said(release, pods, f"no disk holds data, but cluster {lost}")
+            await_said(release, pods, f"all members are empty, but cluster {lost}")
         began = time.monotonic()
         restore_as_the_page_says(release, url, lost)
         release.await_members(3)

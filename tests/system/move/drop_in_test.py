@@ -163,7 +163,7 @@ def test_three_restored_machines_make_one_cluster(recorded, new_cluster, version
         alone = [f"--initial-cluster={member.name}={url}", f"--initial-advertise-peer-urls={url}"]
         for times in 1, 2:  # The list also counts after a restart.
             member.start(*alone, f"--listen-peer-urls={url}", prefix=["env", "-C", cluster.folder])
-            member.await_log("holds a restored backup of", times)
+            member.await_log("contains a restored backup of", times)
             if times == 2 or member.name != "m1":
                 break
             member.kill()

@@ -21,7 +21,7 @@ def test_both_builds_exchange_snapshots(tls, new_cluster, sender, receiver):
     fill(cluster)
 
     flip_value(member, "k150")  # The repair replaces the state by the files of the other build.
-    member.await_log("repair: the damaged files are replaced")
+    member.await_log("repair: replaced the corrupt files")
     await_sound(cluster)
 
     for cluster.program in receiver, sender:  # Each build also opens the other's directory after a crash.
@@ -31,4 +31,4 @@ def test_both_builds_exchange_snapshots(tls, new_cluster, sender, receiver):
         await_sound(cluster)
     cluster.await_caught_up()
     assert len(set(cluster.hashes())) == 1
-    assert "".join(each.log() for each in cluster.members).count("repair: the damaged files are replaced") == 1
+    assert "".join(each.log() for each in cluster.members).count("repair: replaced the corrupt files") == 1

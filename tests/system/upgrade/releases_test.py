@@ -158,8 +158,8 @@ def test_a_release_that_is_too_new_leaves_a_restored_directory_alone():
 
 def test_a_release_that_is_too_old_or_too_new_cannot_join():
     for running, joining, message in (
-        (NEXT, KVD, r"only supports machine version \d+, but the cluster uses"),
-        (KVD, AFTER_NEXT, r"supports no machine version below \d+, but the cluster"),
+        (NEXT, KVD, r"only supports cluster version \d+, but the cluster uses"),
+        (KVD, AFTER_NEXT, r"requires cluster version \d+ or later, but the cluster"),
     ):
         with single() as cluster:
             upgrade(cluster, running)

@@ -193,7 +193,8 @@ TEST_CASE("who is waited for, and why, is said where people look") {
   slots.Start("kvd-0");
   slots.Start("kvd-1");
   CHECK(slots.AwaitWaits("kvd-0", "kvd-2 (http://kvd-2:2380): connection refused"));
-  CHECK(slots.AwaitWaits("kvd-0", "the marker cannot be read: the API server does not answer"));
+  CHECK(slots.AwaitWaits("kvd-0",
+                         "cannot read the bootstrap marker: the API server does not answer"));
   const auto said = [&] {
     for (const std::string& line : slots.process("kvd-1").lines) {
       if (line.starts_with("not a member yet; waiting for: ") &&
@@ -219,7 +220,8 @@ TEST_CASE("a volume under another slot's name halts, and the process stays to sa
   for (const char* name : {"kvd-0", "kvd-1", "kvd-2"}) slots.Crash(name);
   slots.SwapDisks("kvd-1", "kvd-2");
   slots.StartAll();
-  REQUIRE(slots.AwaitWaits("kvd-1", "holds the data of \"kvd-2\", and this is \"kvd-1\""));
+  REQUIRE(
+      slots.AwaitWaits("kvd-1", "contains the data of \"kvd-2\", but this member is \"kvd-1\""));
   CHECK(slots.StateOf("kvd-1") == State::kHalted);
   CHECK(slots.Hello("kvd-1")->state() == kvd::internal::HALTED);
   slots.runtime().RunFor(absl::Seconds(25));
@@ -238,10 +240,10 @@ TEST_CASE("all disks lost beside a marker halts, until a person gives the cluste
   slots.marker.Set(BootstrapMarker::Phase::kFormed, 7);
   slots.StartAll();
   for (const char* name : {"kvd-0", "kvd-1", "kvd-2"}) {
-    CHECK(slots.AwaitWaits(name, "no disk holds data, but cluster 7 existed"));
+    CHECK(slots.AwaitWaits(name, "all members are empty, but cluster 7 existed"));
     CHECK(slots.StateOf(name) == State::kHalted);
   }
-  CHECK(slots.Forget("kvd-2", 8).find("the cluster that is lost is 7, not 8") != std::string::npos);
+  CHECK(slots.Forget("kvd-2", 8).find("the lost cluster is 7, not 8") != std::string::npos);
   CHECK(slots.Forget("kvd-2", 7) == "");
   CHECK(slots.marker.marker().Supersedes(7));
   slots.AwaitAllServe();
@@ -259,7 +261,7 @@ TEST_CASE("a member goes on alone, the marker follows, and who comes back is put
   // The recovery waits for the marker, which shows whether it has already happened.
   slots.marker.down = true;
   slots.Start("kvd-1", lost);
-  CHECK(slots.AwaitWaits("kvd-1", "the marker cannot be read"));
+  CHECK(slots.AwaitWaits("kvd-1", "cannot read the bootstrap marker"));
   slots.runtime().RunFor(absl::Seconds(20));
   CHECK(slots.IdentityOf("kvd-1").cluster_id == lost);
   slots.marker.down = false;
@@ -275,7 +277,7 @@ TEST_CASE("a member goes on alone, the marker follows, and who comes back is put
   for (const char* name : {"kvd-0", "kvd-2"}) {
     REQUIRE(slots.runtime().RunUntil([&] { return !slots.process(name).fatal.empty(); },
                                      absl::Seconds(1)));
-    CHECK(slots.process(name).fatal.find("was given up") != std::string::npos);
+    CHECK(slots.process(name).fatal.find("was replaced by cluster") != std::string::npos);
     CHECK(slots.IdentityOf(name).state == State::kStale);
   }
   // The disk joins, and keeps its old data for an operator.
@@ -347,7 +349,7 @@ TEST_CASE("a member whose marker names another cluster before it ever served hal
       absl::Seconds(60)));
   // Its twin was faster.
   slots.marker.Set(BootstrapMarker::Phase::kFormed, 7);
-  REQUIRE(slots.AwaitWaits("kvd-0", "two clusters were founded"));
+  REQUIRE(slots.AwaitWaits("kvd-0", "two clusters were bootstrapped"));
   slots.runtime().RunFor(absl::Seconds(15));
   CHECK_FALSE(slots.process("kvd-0").serves());
   CHECK(slots.Hello("kvd-0")->state() == kvd::internal::HALTED);
@@ -378,7 +380,7 @@ TEST_CASE("a member that was removed ends, and its next start is another disk's 
   CHECK(removed.next_uuid != before.node_uuid);
 
   slots.Start("kvd-2");
-  REQUIRE(slots.AwaitWaits("kvd-2", "is wanted again when there are more than 2 members"));
+  REQUIRE(slots.AwaitWaits("kvd-2", "will rejoin when the cluster is scaled above 2 members"));
   slots.desired.Set(3);
   REQUIRE(slots.runtime().RunUntil(
       [&] { return slots.IdentityOf("kvd-2").state == State::kMember; }, absl::Seconds(60)));
@@ -417,7 +419,7 @@ TEST_CASE("a disk from when its member voted alone leads nobody, and says whom i
   CHECK_FALSE(slots.process("kvd-0").started.has_value());
   const std::vector<std::string>& lines = slots.process("kvd-0").lines;
   const auto said = std::ranges::count_if(lines, [](const std::string& line) {
-    return line.find("does not become leader yet") != std::string::npos;
+    return line.find("not becoming leader yet") != std::string::npos;
   });
   CHECK(said >= 55);
   CHECK(said <= 61);
@@ -425,7 +427,7 @@ TEST_CASE("a disk from when its member voted alone leads nobody, and says whom i
   slots.Start("kvd-2");
   REQUIRE(slots.runtime().RunUntil([&] { return !slots.process("kvd-0").fatal.empty(); },
                                    absl::Seconds(10)));
-  CHECK(slots.process("kvd-0").fatal.find("it does not know member") != std::string::npos);
+  CHECK(slots.process("kvd-0").fatal.find("its member list lacks member") != std::string::npos);
   CHECK(slots.IdentityOf("kvd-0").state == State::kStale);
 }
 
@@ -463,7 +465,7 @@ TEST_CASE("a removed disk idles while its slot is not wanted, and says so") {
   REQUIRE(CreateDirectories(slots.disk("kvd-3").env(), "/data/member").ok());
   REQUIRE(cluster::WriteIdentity(slots.disk("kvd-3").env(), kIdentity, removed).ok());
   slots.Start("kvd-3");
-  REQUIRE(slots.AwaitWaits("kvd-3", "\"kvd-3\" is wanted again when there are more than 3"));
+  REQUIRE(slots.AwaitWaits("kvd-3", "\"kvd-3\" will rejoin when the cluster is scaled above 3"));
   CHECK(slots.StateOf("kvd-3") == State::kRemoved);
   CHECK(slots.Hello("kvd-3")->state() == kvd::internal::REMOVED);
   const std::string next = slots.IdentityOf("kvd-3").next_uuid;
@@ -476,7 +478,7 @@ TEST_CASE("a removed disk idles while its slot is not wanted, and says so") {
   CHECK_FALSE(FileExists(slots.disk("kvd-3").env(), "/data/member").value());
   // It then behaves like any blank disk.
   slots.StartAll();
-  CHECK(slots.AwaitWaits("kvd-3", "\"kvd-0\" to found the cluster"));
+  CHECK(slots.AwaitWaits("kvd-3", "\"kvd-0\" to bootstrap the cluster"));
 }
 
 }  // namespace

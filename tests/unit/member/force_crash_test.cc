@@ -210,7 +210,7 @@ TEST_CASE("members of the lost cluster that come back end, although they are the
     INFO(name);
     REQUIRE(
         members.runtime().RunUntil([&] { return !members.fatal(name).empty(); }, absl::Seconds(1)));
-    CHECK(members.fatal(name).find(fmt::format("cluster {:x} was given up", lost)) == 0);
+    CHECK(members.fatal(name).find(fmt::format("cluster {:x} was replaced", lost)) == 0);
   }
 }
 

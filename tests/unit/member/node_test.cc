@@ -324,7 +324,7 @@ TEST_CASE("a data directory in use is waited for") {
   CHECK_FALSE(nodes.AwaitStarted("twin", absl::Seconds(25)));
   const std::vector<std::string>& lines = nodes.process("twin").lines;
   REQUIRE(lines.size() == 3);  // At once, then every ten seconds.
-  CHECK(Contains(lines.front(), "another process uses the data directory"));
+  CHECK(Contains(lines.front(), "locked by another process"));
   nodes.Stop("a");
   REQUIRE(nodes.AwaitStarted("twin"));
   CHECK(nodes.process("twin").started->ok());
@@ -553,7 +553,7 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     identity.state = cluster::State::kRemoved;
     SetIdentity(data, identity);
     nodes.Start("a");
-    CHECK(Contains(nodes.Refusal("a"), "was removed from its cluster and cannot come back"));
+    CHECK(Contains(nodes.Refusal("a"), "was removed from its cluster and cannot rejoin"));
   }
   SECTION("the directory is that of another listed member") {
     NodeConfig config = nodes.ConfigOf("b");
@@ -561,7 +561,7 @@ TEST_CASE("starts are refused with a sentence where the disk does not fit") {
     config.member.initial_cluster = {{.name = "a", .peer_urls = {UrlOf("a")}},
                                      {.name = "b", .peer_urls = {UrlOf("b")}}};
     nodes.Start("b", config);
-    CHECK(Contains(nodes.Refusal("b"), "holds the data of member \"a\""));
+    CHECK(Contains(nodes.Refusal("b"), "contains the data of member \"a\""));
   }
   SECTION("the identity is damaged anywhere") {
     std::ifstream in(data + "/identity", std::ios::binary);
@@ -759,7 +759,7 @@ TEST_CASE("a process that is no member yet says so to a disk that asks to join")
   nodes.Start("b", config);
   CHECK(nodes.runtime().RunUntil([&] {
     const std::vector<std::string> waits = nodes.node("b").membership_status().waits;
-    return !waits.empty() && Contains(waits.front(), "does not run as a member of a cluster yet");
+    return !waits.empty() && Contains(waits.front(), "not a running cluster member yet");
   }));
   CHECK_FALSE(nodes.process("b").started.has_value());
 }
@@ -868,7 +868,7 @@ TEST_CASE("a removed member ends with a sentence and does not start again") {
   CHECK(Contains(nodes.process(gone).fatal, "this member was removed from its cluster"));
   nodes.Crash(gone);
   nodes.Start(gone);
-  CHECK(Contains(nodes.Refusal(gone), "was removed from its cluster and cannot come back"));
+  CHECK(Contains(nodes.Refusal(gone), "was removed from its cluster and cannot rejoin"));
 }
 
 // Corrupts the newest value of a key directly in the database.

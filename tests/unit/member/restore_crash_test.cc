@@ -206,7 +206,7 @@ TEST_CASE("a first start that a backup cannot carry says why and changes nothing
     Must(cluster::WriteIdentity(disk.env(), fmt::format("{}/identity", kDataDir), identity));
     Must(RemoveDirectory(disk.env(), restore));
     Lone lone(disk, 3);
-    CHECK(Describe(lone.started()).find("does not hold it any more") != std::string::npos);
+    CHECK(Describe(lone.started()).find("no longer contains that backup") != std::string::npos);
   }
   SECTION("with a byte of it turned over") {
     FaultDisk disk;

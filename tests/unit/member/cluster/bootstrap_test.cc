@@ -74,17 +74,17 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
        "a different --initial-cluster"},
       {"nobody", [](BootstrapRecord& r) { r.clear_initial_members(); },
        "a different --initial-cluster"},
-      {"no cluster id", [](BootstrapRecord& r) { r.set_cluster_id(0); }, "an id or a disk twice"},
+      {"no cluster id", [](BootstrapRecord& r) { r.set_cluster_id(0); }, "a duplicate ID or disk"},
       {"no member id", [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(0); },
-       "an id or a disk twice"},
+       "a duplicate ID or disk"},
       {"one member id twice",
        [](BootstrapRecord& r) { r.mutable_initial_members(0)->set_member_id(2); },
-       "an id or a disk twice"},
+       "a duplicate ID or disk"},
       {"one disk twice",
        [](BootstrapRecord& r) {
          r.mutable_initial_members(0)->set_node_uuid(MakeNodeUuid(0, 0xb));
        },
-       "an id or a disk twice"},
+       "a duplicate ID or disk"},
       {"an earlier disk of this founder",
        [](BootstrapRecord& r) {
          r.mutable_initial_members(1)->set_node_uuid(MakeNodeUuid(0, 0xbb));
@@ -111,7 +111,7 @@ TEST_CASE("a promise binds to the disk that asked for it") {
   BootstrapRecord twin = RecordOf(8, 1);
   twin.mutable_initial_members(0)->set_node_uuid(MakeNodeUuid(0, 0xaa));
   const Bootstrap::Output output = bootstrap.OnPrepareRequest(twin);
-  CHECK(HasText(Message(output.verdict), "has promised to found cluster 7"));
+  CHECK(HasText(Message(output.verdict), "agreed to bootstrap cluster 7"));
   CHECK_FALSE(output.persist.has_value());
   CHECK(bootstrap.identity().record == RecordOf(7, 1));
   // A member of the twin's cluster does not make this disk a member either.
@@ -124,9 +124,9 @@ TEST_CASE("of one disk's records the newest holds, whatever comes late") {
   CHECK(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict.ok());
   CHECK(bootstrap.OnPrepareRequest(RecordOf(8, 2)).verdict.ok());
   CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(7, 1)).verdict),
-                "a newer founding record"));
+                "a newer bootstrap record"));
   CHECK(HasText(Message(bootstrap.OnPrepareRequest(RecordOf(9, 2)).verdict),
-                "a newer founding record"));
+                "a newer bootstrap record"));
   // A repeated request is granted without another write.
   const Bootstrap::Output again = bootstrap.OnPrepareRequest(RecordOf(8, 2));
   CHECK(again.verdict.ok());
@@ -163,7 +163,7 @@ TEST_CASE("a promise and a member of another cluster contradict each other") {
   const Bootstrap::Output output = bootstrap.OnHelloResponse("a", 1, member);
   REQUIRE(absl::IsFailedPrecondition(output.halt));
   CHECK(HasText(Message(output.halt),
-                "has promised to found cluster 7, but \"a\" is a member of cluster 8"));
+                "agreed to bootstrap cluster 7, but \"a\" is a member of cluster 8"));
   CHECK_FALSE(bootstrap.IsMember());
   // A member of the promised cluster shows that this disk has missed the commit.
   member.set_cluster_id(7);

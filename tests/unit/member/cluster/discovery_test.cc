@@ -112,7 +112,7 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
   OnDisk bootstrap(OptionsOf("c"), stale, 1);
   // Whatever it hears, it promises and founds nothing.
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict),
-                 "on an old disk of a member of cluster 7"));
+                 "a former member of cluster 7"));
   CHECK(StateOf(bootstrap.node_status()) == State::kStale);
   CHECK(bootstrap.node_status().node_uuid() == stale.next_uuid);
   for (uint64_t round = 1; round <= 3; ++round) {
@@ -125,7 +125,8 @@ TEST_CASE("a stale disk asks to join as another one, and begins anew only once i
       CHECK(bootstrap.OnHelloResponse(blank.name(), round, blank).requests.empty());
     }
   }
-  CHECK(Contains(bootstrap.Missing().front(), "may lack what member 3 of cluster 7 acknowledged"));
+  CHECK(Contains(bootstrap.Missing().front(),
+                 "may lack writes that member 3 of cluster 7 acknowledged"));
   bootstrap.OnHelloResponse("a", 3, MemberAt("a", 7, 0xa));
   CHECK(AsksToJoin(bootstrap.Tick()));
   CHECK(bootstrap.MakeJoinRequest().node_uuid() == stale.next_uuid);
@@ -165,11 +166,13 @@ TEST_CASE("who has met a cluster promises nothing any more") {
   OnDisk bootstrap(OptionsOf("b"), BlankDisk(0xb), 1);
   bootstrap.Tick();
   bootstrap.OnHelloResponse("c", 1, MemberAt("c", 7, 0xc));
-  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
+  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict),
+                 "has found an existing cluster"));
   CHECK(AsksToJoin(bootstrap.Tick()));
   // It still refuses after the members fall silent, because a grant may be in flight.
   for (int i = 0; i < 10; ++i) bootstrap.Tick();
-  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict), "has met a cluster"));
+  CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(8)).verdict),
+                 "has found an existing cluster"));
   bootstrap.OnJoinResponse("c", MakeStatus(absl::StatusCode::kDeadlineExceeded, "no answer"));
   CHECK(bootstrap.OnPrepareRequest(RecordOf(8)).verdict.ok());
   CHECK(bootstrap.identity().state == State::kPromised);
@@ -181,7 +184,7 @@ TEST_CASE("members of two clusters halt whoever sees both") {
   bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
   bootstrap.OnHelloResponse("b", 1, MemberAt("b", 8, 0xb));
   CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-  CHECK(Contains(Message(bootstrap.halt_error()), "two clusters have these names"));
+  CHECK(Contains(Message(bootstrap.halt_error()), "two clusters use the same member names"));
   CHECK(StateOf(bootstrap.node_status()) == State::kHalted);
   CHECK(Contains(Message(bootstrap.OnPrepareRequest(RecordOf(9)).verdict), "has halted"));
   CHECK(bootstrap.Tick().requests.empty());
@@ -215,7 +218,7 @@ TEST_CASE("all wanted slots are asked, not only those that found") {
   // c has not responded, so it may be a member.
   CHECK(bootstrap.identity().state == State::kBlank);
   REQUIRE(bootstrap.Missing().size() == 1);
-  CHECK(Contains(bootstrap.Missing().front(), "c (http://c:1): no answer yet"));
+  CHECK(Contains(bootstrap.Missing().front(), "c (http://c:1): no response yet"));
 }
 
 TEST_CASE("a member on a copy of this disk halts") {
@@ -240,7 +243,7 @@ TEST_CASE("a promise is void once the disk that asked for it is a member elsewhe
   SECTION("another disk is: a contradiction") {
     bootstrap.OnHelloResponse("b", 1, MemberAt("b", 8, 0xb));
     CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-    CHECK(Contains(Message(bootstrap.halt_error()), "has promised to found cluster 7"));
+    CHECK(Contains(Message(bootstrap.halt_error()), "agreed to bootstrap cluster 7"));
   }
   SECTION("it is a member of what was promised: the news that was missed") {
     const Bootstrap::Output output = bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
@@ -268,12 +271,12 @@ TEST_CASE("a crash between the grant and the first files asks again, and wants t
     bootstrap.OnHelloResponse("a", 1, MemberAt("a", 7, 0xa));
     CHECK(AsksToJoin(bootstrap.Tick()));
     bootstrap.OnJoinResponse("a", GrantOf(7, 98));
-    CHECK(Contains(Message(bootstrap.halt_error()), "was granted member 63 of cluster 7"));
+    CHECK(Contains(Message(bootstrap.halt_error()), "joined as member 63 of cluster 7"));
   }
   SECTION("another cluster") {
     bootstrap.OnHelloResponse("a", 1, MemberAt("a", 8, 0xa));
     CHECK_FALSE(AsksToJoin(bootstrap.Tick()));
-    CHECK(Contains(Message(bootstrap.halt_error()), "was admitted to cluster 7"));
+    CHECK(Contains(Message(bootstrap.halt_error()), "joined cluster 7"));
   }
 }
 
@@ -303,7 +306,7 @@ TEST_CASE("nobody serves before the marker says formed, and only the leader make
   REQUIRE(output.write.has_value());
   CHECK(*output.write == MarkerOf(BootstrapMarker::Phase::kFormed, 7));
   CHECK_FALSE(forming.OnMarkerWritten(absl::AbortedError("changed")).formed);
-  CHECK(Contains(forming.Waits(), "was not written"));
+  CHECK(Contains(forming.Waits(), "cannot write the bootstrap marker"));
   CHECK(forming.Tick(false).read);
   CHECK(forming.OnMarkerRead(MarkerOf(BootstrapMarker::Phase::kFormed, 7)).formed);
   CHECK(forming.Waits() == "");
@@ -315,13 +318,13 @@ TEST_CASE("a foreign marker halts who never served, and only warns who did") {
     BootstrapMarkerProtocol young(7, false);
     young.Tick(true);
     const BootstrapMarkerProtocol::Output output = young.OnMarkerRead(MarkerOf(phase, 8));
-    CHECK(Contains(Message(output.halt), "the marker names cluster 8"));
+    CHECK(Contains(Message(output.halt), "marker names cluster 8"));
     CHECK_FALSE(output.write.has_value());
     BootstrapMarkerProtocol old(7, true);
     CHECK(old.Tick(true).read);
     const BootstrapMarkerProtocol::Output warned = old.OnMarkerRead(MarkerOf(phase, 8));
     CHECK(warned.halt.ok());
-    CHECK(Contains(warned.warning, "the marker names cluster 8"));
+    CHECK(Contains(warned.warning, "marker names cluster 8"));
     CHECK_FALSE(warned.write.has_value());
   }
 }
@@ -345,8 +348,7 @@ TEST_CASE("only a cluster whose disks are all lost is forgotten") {
     }
     bootstrap.Tick();
   }
-  CHECK(Contains(Message(bootstrap.OnForgetRequest(8).verdict),
-                 "the cluster that is lost is 7, not 8"));
+  CHECK(Contains(Message(bootstrap.OnForgetRequest(8).verdict), "the lost cluster is 7, not 8"));
   const Bootstrap::Output forgotten = bootstrap.OnForgetRequest(7);
   CHECK(forgotten.verdict.ok());
   REQUIRE(forgotten.write_marker.has_value());

@@ -129,7 +129,7 @@ TEST_CASE("a member that votes alone leads once nobody says otherwise") {
 TEST_CASE("an old disk of a member that voted alone is told by whoever came since") {
   const LoneDecision stranger = Asked().HearsNothing().Hears(State::kMember, 7, 9).Decides();
   CHECK(stranger.kind == LoneKind::kStale);
-  CHECK(stranger.reason == "it does not know member 9 (\"kvd-1\") of its own cluster");
+  CHECK(stranger.reason == "its member list lacks member 9 (\"kvd-1\") of the same cluster");
   const LoneDecision voter = Asked().Hears(State::kMember, 7, 2, Index{11}).Decides();
   CHECK(voter.kind == LoneKind::kStale);
   for (const char* fact : {"entry 10", "kvd-1", "entry 11"})
@@ -142,7 +142,8 @@ TEST_CASE("who does not answer is waited for, and named") {
   doubtful.doubtful = {"kvd-1"};
   const LoneDecision silent = Asked().HearsNothing().Decides(doubtful);
   CHECK(silent.kind == LoneKind::kWaits);
-  CHECK(silent.reason.ends_with("; no answer yet: kvd-1 (http://kvd-1:2380): connection refused"));
+  CHECK(
+      silent.reason.ends_with("; no response yet: kvd-1 (http://kvd-1:2380): connection refused"));
   CHECK(Asked().HearsNothing().Decides(exists).reason.ends_with("delete its pod"));
   CHECK(Asked().Hears(State::kMember, 7, 2).Decides().kind == LoneKind::kWaits);
   CHECK(Asked().Hears(State::kHalted, 7, 9).Decides().kind == LoneKind::kWaits);

@@ -105,8 +105,8 @@ TEST_CASE("a restart waits for the permit, is ready until then, and then serves 
   CHECK(story.gone);
   CHECK(story.now - granted >= absl::Seconds(4));
   CHECK(story.now - granted <= absl::Seconds(6));
-  CHECK(Holds(story.log, "waiting for the permit to stop: member 2 is not back yet"));
-  CHECK(Holds(story.log, "the leader permits it; it remains a member"));
+  CHECK(Holds(story.log, "waiting for the restart lock: member 2 is not back yet"));
+  CHECK(Holds(story.log, "restart lock acquired"));
   CHECK(story.leaves_asked == 0);
 }
 
@@ -146,7 +146,7 @@ TEST_CASE("a member that was scaled down stops only after it was removed from th
   story.leave = absl::OkStatus();
   story.RunUntilGone(absl::Seconds(3));
   CHECK(story.gone);
-  CHECK(Holds(story.log, "3 members are desired, from slot 0 on, and this is slot 3"));
+  CHECK(Holds(story.log, "count is 3, starting at ordinal 0, and this pod has ordinal 3"));
   CHECK(Holds(story.log, "waiting to be removed from the cluster: 2 voters of 3 would be active"));
 }
 
@@ -189,7 +189,7 @@ TEST_CASE("without permission to read the desired number, the permit has an unkn
   CHECK(story.gone);
   CHECK(story.permits_asked == 1);
   CHECK(story.reason == StopReason::kUnknown);
-  CHECK(Holds(story.log, "no permission to read the desired number of members"));
+  CHECK(Holds(story.log, "permission denied, as during an uninstall"));
 }
 
 TEST_CASE("if the desired number cannot be read for a while, it counts as a restart") {
@@ -242,7 +242,7 @@ TEST_CASE("without a permit, the member stops after the maximum wait") {
   CHECK(story.gone);
   CHECK(story.now >= absl::Seconds(125));
   CHECK(story.now <= absl::Seconds(127));
-  CHECK(Holds(story.log, "no permit within 120 s; last reason: 2 of 3 voters"));
+  CHECK(Holds(story.log, "restart lock not acquired within 120 s; last reason: 2 of 3 voters"));
 }
 
 TEST_CASE("a process without a cluster or without a leader stops at once") {

@@ -52,6 +52,8 @@ struct MemberOptions {
   cluster::BootstrapMarkerStore* marker = nullptr;
 
   std::function<absl::Time()> now = absl::UnixEpoch;  // The wall clock.
+
+  bool in_stateful_set() const { return discovery && discovery->in_stateful_set(); }
 };
 
 // The membership of a process, as an operator sees it.

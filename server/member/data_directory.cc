@@ -123,9 +123,7 @@ absl::Status DataDirectory::Load(const DiskFacts& facts, const StartPlan& plan) 
   if (identity_.node_uuid.empty()) identity_.node_uuid = NewUuid();
   if (plan.corruption_confirmed && identity_.superseded_by == 0)
     identity_ = identity_.Retired(cluster::State::kStale);
-  const bool is_retired =
-      identity_.state == cluster::State::kRemoved || identity_.state == cluster::State::kStale;
-  if (is_retired && identity_.next_uuid.empty())
+  if (identity_.is_retired() && identity_.next_uuid.empty())
     identity_.next_uuid = next_uuid.empty() ? NewUuid() : next_uuid;
   unreadable_ = plan.unreadable;
   log_summary_ = unreadable_ ? std::nullopt : facts.holds;
@@ -275,9 +273,7 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   // A member that creates an empty cluster alone starts on probation (probation.h), in case it
   // really belongs to an existing cluster. A StatefulSet doesn't need that, because the bootstrap
   // marker and the pod names already prevent a second cluster.
-  const bool in_stateful_set = config_.discovery && config_.discovery->in_stateful_set();
-  const bool bootstrapped_alone = identity_.record && identity_.record->initial_members_size() == 1;
-  identity_.on_probation = bootstrapped_alone && !restore && !in_stateful_set;
+  identity_.on_probation = identity_.bootstrapped_alone() && !restore && !config_.in_stateful_set();
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);

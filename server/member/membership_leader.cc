@@ -97,10 +97,8 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   // Check whether the members that the joining process would replace still respond. They might be
   // running even though the leader has no Raft connection to them.
   std::vector<cluster::ListedMember> to_replace;
-  for (const MemberRecord& member_to_replace :
-       cluster::MembersToReplace(machine_.members(), request))
-    to_replace.push_back(
-        {.name = member_to_replace.name, .peer_urls = member_to_replace.peer_urls});
+  for (const MemberRecord& record : cluster::MembersToReplace(machine_.members(), request))
+    to_replace.push_back({.name = record.name, .peer_urls = record.peer_urls});
   const PeerStatuses seen = co_await Await<PeerStatuses>(
       [&](auto done) { SurveyPeers(context_, self_, to_replace, std::move(done), kHelloTimeout); });
   if (!Leads()) co_return NotLeading();
@@ -116,9 +114,8 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
                            .answering = {},
                            .fresh_id = context_.runtime.Random(),
                            .discovers = context_.config.discovery.has_value()};
-  for (const cluster::PeerStatus& member_to_replace : seen) {
-    if (member_to_replace.node_status.ok())
-      facts.answering.insert(member_to_replace.node_status->node_uuid());
+  for (const auto& [who, status] : seen) {
+    if (status.ok()) facts.answering.insert(status->node_uuid());
   }
   const raft::Members members = machine_.members();
   const auto decision = cluster::DecideJoin(options_.reconciler, members, request, facts);

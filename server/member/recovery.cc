@@ -7,7 +7,6 @@
 
 #include "base/log_limit.h"
 #include "base/status.h"
-#include "server/member/cluster/force.h"
 #include "server/member/peer_watch.h"
 
 namespace kv {

@@ -138,10 +138,8 @@ std::string HowToKeepOrDiscard(const StartOptions& config, uint64_t cluster_id,
 // describe a different cluster with several members.
 bool BootstrappedAloneButListsOthers(const StartOptions& config,
                                      const cluster::Identity& identity) {
-  const bool bootstrapped_alone = identity.state == State::kMember && identity.record &&
-                                  identity.record->initial_members_size() == 1;
   const bool forced = identity.supersedes != 0 || config.force.cluster_id == identity.cluster_id;
-  if (!bootstrapped_alone || forced) return false;
+  if (identity.state != State::kMember || !identity.bootstrapped_alone() || forced) return false;
   const cluster::InitialMember& initial_member = identity.record->initial_members(0);
   const bool renamed = initial_member.name() != config.member.name;
   if (config.member.discovery) {
@@ -224,10 +222,8 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   // Allow an unexpected backup in two cases. If the node has joined an existing cluster, Bootstrap
   // decides what to do with it. If the node is the only initial member, the backup came from a
   // forced recovery or from --restore-from in kvd 0.3.0.
-  if (identity.state == State::kMember &&
-      (!identity.record || identity.record->initial_members_size() == 1)) {
+  if (identity.state == State::kMember && (!identity.record || identity.bootstrapped_alone()))
     return absl::OkStatus();
-  }
   return FailedPrecondition(
       "{} contains a backup to restore, but its state is already {}; restore into an empty data "
       "directory",
@@ -254,9 +250,8 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
     return CannotUse(fits, config);
   // kvd 0.3.0 recorded its membership before it fetched the backup, and may have crashed in
   // between. Such a member has sent no Raft message, so it is safe to start over.
-  const std::optional<cluster::BootstrapRecord>& record = facts.identity.record;
   if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
-      record && record->initial_members_size() == 1) {
+      facts.identity.bootstrapped_alone()) {
     return {Step::kGiveUp,
             "discarding an unfinished cluster because the backup from --restore-from is missing"};
   }
@@ -294,11 +289,10 @@ StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& confi
   const std::string who =
       fmt::format("member {:x} of cluster {:x}", identity.member_id, identity.cluster_id);
   if (identity.state == State::kRemoved) {
-    const bool in_stateful_set =
-        config.member.discovery && config.member.discovery->in_stateful_set();
-    return {Step::kRejoin, who + " was removed; it can rejoin " +
-                               (in_stateful_set ? "when the desired member count includes its pod"
-                                                : "only with an empty data directory")};
+    return {Step::kRejoin,
+            who + " was removed; it can rejoin " +
+                (config.member.in_stateful_set() ? "when the desired member count includes its pod"
+                                                 : "only with an empty data directory")};
   }
   // After a fork, --force-new-cluster must name the successor cluster.
   const bool forked = identity.superseded_by != 0;

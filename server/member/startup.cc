@@ -403,8 +403,7 @@ absl::StatusOr<std::string> Startup::AnswerHello(const std::string& request) {
     return cluster::EncodeHello(node_status());
   }
   // The process has called itself, for example through NAT or an alias of its host.
-  if (hello.self().name() == config.name && config.discovery &&
-      !config.discovery->in_stateful_set()) {
+  if (hello.self().name() == config.name && config.discovery && !config.in_stateful_set()) {
     return NotFound(
         "the address belongs to \"{}\", which is the name of this process; if that --join entry "
         "refers to this machine, set --name={}",
@@ -424,9 +423,9 @@ cluster::NodeStatus Startup::node_status() const {
 
 std::vector<cluster::ListedMember> Startup::likely_peers() const {
   if (bootstrap_) return bootstrap_->bootstrap().peers();
-  const std::optional<cluster::Discovery>& discovery = context_.config.discovery;
-  if (!discovery || !discovery->in_stateful_set()) return {};
-  return discovery->Pods(0, discovery->max_initial_members);
+  const MemberOptions& config = context_.config;
+  if (!config.in_stateful_set()) return {};
+  return config.discovery->Pods(0, config.discovery->max_initial_members);
 }
 
 void Startup::Forget(uint64_t cluster_id, BootstrapDriver::Forgotten done) {

@@ -654,9 +654,10 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
     return FailedPrecondition(
         "\"{}\" is joining an existing cluster (--initial-cluster-state=existing)", options_.name);
   }
-  if (discovery_ && (joining_ || !Members().empty()))
+  if (discovery_ && (joining_ || !Members().empty())) {
     return FailedPrecondition("\"{}\" has found an existing cluster and is joining it",
                               options_.name);
+  }
   if (required_.empty())
     return FailedPrecondition("\"{}\" is waiting: {}", options_.name, waits_.desired);
   if (!backup_verdict_.wait.empty() && !HoldsBackup(record.initial_members()))

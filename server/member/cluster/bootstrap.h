@@ -263,7 +263,6 @@ class Bootstrap {
   void StartDiscovery();
   void TickDiscovery(Output& output);
   void SetDiscoveryPeers(std::vector<ListedMember> required, std::vector<ListedMember> candidates);
-  void ReadPlatform(Output& output);
   bool IsNamed(std::string_view name) const;
   bool MustKnowNames() const;
   std::vector<const NodeStatus*> Members() const;  // Peers recently seen to be cluster members.
@@ -305,8 +304,7 @@ class Bootstrap {
   BackupVerdict backup_verdict_{
       options_.asks_backup ? "a response from the backup store (--backup-url)" : ""};
   absl::Status halt_error_;
-  bool total_loss_ =
-      false;  // Whether `halt_error_` reports total data loss. Reset if a member appears.
+  bool total_loss_ = false;  // `halt_error_` reports total data loss. Reset if a member appears.
   raft::SplitMix64 random_;
   std::string config_hash_;
   uint64_t join_requests_ = 0;

@@ -27,8 +27,6 @@ namespace {
 
 // The marker, the pod names and the desired count are read every kPlatformRounds rounds.
 constexpr uint64_t kPlatformRounds = 5;
-// A desired count above this limit must be a mistake.
-constexpr uint64_t kDesiredCountMax = raft::kMembersMax;
 
 // Returns the members that are best asked for admission. It leaves out members of a cluster that a
 // forced recovery has replaced (force.h), because they will soon stop. If any of the remaining
@@ -56,10 +54,10 @@ absl::Status CheckCount(const DesiredCount& desired) {
       break;
   }
   if (desired.count == 0) return FailedPrecondition("the desired member count is 0 (suspended)");
-  if (desired.count <= kDesiredCountMax && desired.first <= UINT32_MAX) return absl::OkStatus();
+  if (desired.count <= raft::kMembersMax && desired.first <= UINT32_MAX) return absl::OkStatus();
   return FailedPrecondition(
       "the desired member count is {}, but a cluster can have at most {} members", desired.count,
-      kDesiredCountMax);
+      raft::kMembersMax);
 }
 
 }  // namespace
@@ -88,7 +86,10 @@ void Bootstrap::SetDiscoveryPeers(std::vector<ListedMember> required,
 }
 
 void Bootstrap::TickDiscovery(Output& output) {
-  ReadPlatform(output);
+  const bool due = (round_ - 1) % kPlatformRounds == 0;
+  output.read_names = MustKnowNames() && (due || !names_);
+  output.read_desired = due && discovery_->in_stateful_set();
+  output.read_marker = due && discovery_->has_marker;
   if (identity_.state == State::kRemoved) {
     // Reset and rejoin if the StatefulSet wants this pod again. With --join, an operator has to
     // empty the data directory instead.
@@ -102,13 +103,6 @@ void Bootstrap::TickDiscovery(Output& output) {
 }
 
 // The platform: desired count, pod names and bootstrap marker.
-
-void Bootstrap::ReadPlatform(Output& output) {
-  const bool due = (round_ - 1) % kPlatformRounds == 0;
-  output.read_names = MustKnowNames() && (due || !names_);
-  output.read_desired = due && discovery_->in_stateful_set();
-  output.read_marker = due && discovery_->has_marker;
-}
 
 Bootstrap::Output Bootstrap::OnDesiredCount(const DesiredCount& desired) {
   if (IsMember() || !discovery_ || !discovery_->in_stateful_set()) return {};

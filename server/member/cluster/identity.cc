@@ -29,9 +29,7 @@ std::vector<std::string> GetUrls(ByteReader& reader) {
 }
 
 bool IsUuid(std::string_view text) {
-  return text.size() == 32 && std::ranges::all_of(text, [](char c) {
-           return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
-         });
+  return text.size() == 32 && text.find_first_not_of("0123456789abcdef") == text.npos;
 }
 
 // Fails if the fields contradict each other.
@@ -44,8 +42,7 @@ absl::Status CheckFields(const Identity& identity) {
     return absl::DataLossError("the bootstrap record has no initial members");
   if (identity.formed && identity.state != State::kMember)
     return absl::DataLossError("it is marked as formed but is not a member");
-  const bool is_retired = identity.state == State::kRemoved || identity.state == State::kStale;
-  if (!identity.next_uuid.empty() && (!is_retired || !IsUuid(identity.next_uuid))) {
+  if (!identity.next_uuid.empty() && (!identity.is_retired() || !IsUuid(identity.next_uuid))) {
     return absl::DataLossError("the next UUID is malformed or unexpected");
   }
   switch (identity.state) {

@@ -113,6 +113,8 @@ struct Identity {
 
   // The UUID that other processes see. A STALE member already reports `next_uuid`.
   const std::string& uuid() const { return state == State::kStale ? next_uuid : node_uuid; }
+  bool is_retired() const { return state == State::kRemoved || state == State::kStale; }
+  bool bootstrapped_alone() const { return record && record->initial_members_size() == 1; }
 
   // The transitions of the diagram above. Each returns the next identity for the owner to store.
   Identity Promised(const std::string& member_name, const BootstrapRecord& promise) const;

@@ -13,15 +13,15 @@ namespace kv::cluster {
 namespace {
 
 JoinDecision Refused(std::string reason) {
-  return {.kind = JoinAnswer::REFUSED, .reason = std::move(reason), .member_id = 0, .change = {}};
+  return {.kind = JoinAnswer::REFUSED, .reason = std::move(reason)};
 }
 
 JoinDecision Retry(std::string reason) {
-  return {.kind = JoinAnswer::RETRY, .reason = std::move(reason), .member_id = 0, .change = {}};
+  return {.kind = JoinAnswer::RETRY, .reason = std::move(reason)};
 }
 
 JoinDecision Granted(MemberId id, std::optional<raft::MemberChange> change) {
-  return {.kind = JoinAnswer::GRANTED, .reason = {}, .member_id = id, .change = std::move(change)};
+  return {.kind = JoinAnswer::GRANTED, .member_id = id, .change = std::move(change)};
 }
 
 // Fails if the process wants to join without a prior `member add`. That is allowed only if the
@@ -109,7 +109,7 @@ absl::Status CheckNotTaken(const raft::Members& members, const JoinRequest& requ
   for (const MemberId id : members.All()) {
     const std::optional<MemberRecord> record = RecordOf(members, id);
     if (!record || (record->managed && record->name == request.name())) continue;
-    const bool shares_address = ShareAny(ManagedRecord(request).peer_urls, record->peer_urls);
+    const bool shares_address = ShareAny(ToVector(request.peer_urls()), record->peer_urls);
     if (!shares_address && record->name != request.name()) continue;
     if (ActivityOf(facts.activities, id).active)
       return absl::FailedPreconditionError(RetryWhileConnected(members, id).reason);
@@ -219,7 +219,7 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
       urls, request.name());
   for (const MemberId id : members.All()) {
     std::optional<MemberRecord> record = RecordOf(members, id);
-    if (!record || !ShareAny(record->peer_urls, ManagedRecord(request).peer_urls)) continue;
+    if (!record || !ShareAny(record->peer_urls, ToVector(request.peer_urls()))) continue;
     if (!record->node_uuid.empty()) {
       if (ActivityOf(facts.activities, id).active) return RetryWhileConnected(members, id);
       reason = fmt::format(
@@ -231,7 +231,7 @@ JoinDecision BindAddedMember(const raft::Members& members, const JoinRequest& re
     }
     record->node_uuid = request.node_uuid();
     record->name = request.name();
-    record->client_urls = ManagedRecord(request).client_urls;
+    record->client_urls = ToVector(request.client_urls());
     return Granted(id, RecordChange(members, id, *record));
   }
   return Refused(std::move(reason));

@@ -36,9 +36,9 @@ struct JoinFacts {
 
 struct JoinDecision {
   JoinAnswer::Kind kind = JoinAnswer::RETRY;
-  std::string reason;                        // Why the request was not granted.
-  MemberId member_id = 0;                    // Set if the request is granted.
-  std::optional<raft::MemberChange> change;  // Must commit before the response is sent.
+  std::string reason{};                        // Why the request was not granted.
+  MemberId member_id = 0;                      // Set if the request is granted.
+  std::optional<raft::MemberChange> change{};  // Must commit before the response is sent.
 };
 JoinDecision DecideJoin(const ReconcilerOptions& options, const raft::Members& members,
                         const JoinRequest& request, const JoinFacts& facts);

@@ -6,7 +6,6 @@
 #pragma once
 
 #include <string>
-#include <string_view>
 
 #include "server/member/cluster/platform.h"
 #include "server/member/kube/api_client.h"

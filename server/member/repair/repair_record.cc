@@ -1,8 +1,5 @@
 #include "server/member/repair/repair_record.h"
 
-#include <utility>
-
-#include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
 namespace kv::repair {

@@ -92,9 +92,8 @@ absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
       outcome != WriteOutcome::kNotDone || Message(error) == api::Error::kNoSpace.text;
   const bool endpoint_timed_out = !endpoint.empty() && absl::IsDeadlineExceeded(error);
   if (!outcome_unknown && !endpoint_timed_out) return error;
-  absl::Status annotated =
-      MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
-                 outcome_unknown ? "; the write may have been carried out" : "");
+  absl::Status annotated = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
+                                      outcome_unknown ? "; the write may have been applied" : "");
   return outcome_unknown ? kOutcomeUnknownTag.AddTo(annotated) : annotated;
 }
 
@@ -154,7 +153,7 @@ bool IsCompacted(const absl::Status& error) {
 }
 
 absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
-  if (options.endpoints.empty()) return absl::InvalidArgumentError("no endpoint is given");
+  if (options.endpoints.empty()) return absl::InvalidArgumentError("no endpoints specified");
   if (options.timeout <= absl::ZeroDuration()) {
     return absl::InvalidArgumentError("the timeout must be a positive duration, such as 5s");
   }

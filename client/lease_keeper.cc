@@ -35,8 +35,7 @@ LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)
 void LeaseKeeper::Run(const std::stop_token& stop) {
   const absl::Status end = RenewUntilEnd(stop);
   const bool canceled = stop.stop_requested();
-  result_promise_.set_value(canceled ? absl::CancelledError("the renewal of the lease was canceled")
-                                     : end);
+  result_promise_.set_value(canceled ? absl::CancelledError("lease renewal was canceled") : end);
   if (!canceled && options_.ended) options_.ended(end);
 }
 

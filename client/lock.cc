@@ -106,7 +106,8 @@ absl::StatusOr<Lease> Lease::Grant(const Client& client, absl::Duration ttl) {
     lease.state_ = std::make_shared<State>(client, granted.id(), left);
     return lease;
   }
-  return absl::DeadlineExceededError("granting a lease takes half of its TTL; use a longer TTL");
+  return absl::DeadlineExceededError(
+      "granting the lease took more than half of its TTL; use a longer TTL");
 }
 
 int64_t Lease::id() const { return state_->id; }
@@ -176,7 +177,7 @@ struct Lock::State {
   }
 
   absl::Status Lost() const {
-    return absl::AbortedError("the key " + key + " or its lease was lost; ask for the lock again");
+    return absl::AbortedError("the key " + key + " or its lease was lost; acquire the lock again");
   }
 
   const Lease lease;
@@ -199,7 +200,8 @@ absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name
   state.thread = std::jthread(
       [&state, watch](const std::stop_token& stop) { state.FollowQueue(watch, stop); });
   if (state.lease_state.Await(options.wait, options.stop, state.held)) return state.Lost();
-  if (options.stop.stop_requested()) return absl::CancelledError("the wait for a lock was stopped");
+  if (options.stop.stop_requested())
+    return absl::CancelledError("canceled while waiting for the lock");
   const std::lock_guard guard(state.lease_state.mutex);
   if (!state.held) return absl::AlreadyExistsError("another client holds the lock " + name);
   return lock;

@@ -39,7 +39,7 @@ constexpr auto kBackoffMin = std::chrono::milliseconds(25);
 constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 // StreamAndWait retries for at most this long before the first response.
 constexpr auto kStreamStartTimeout = std::chrono::seconds(10);
-// How long Endpoint::WhyRefused caches its result.
+// How long Endpoint::WhyRejected caches its result.
 constexpr auto kRejectionCacheMaxAge = std::chrono::seconds(10);
 // The minimum intervals for rereading the TLS files and the token file.
 constexpr auto kTlsRereadInterval = std::chrono::milliseconds(100);
@@ -78,9 +78,9 @@ absl::Status ToStatus(const grpc::Status& status) {
   if (!status.ok() && text.empty()) {
     // The gRPC library sends no message if the port has no such service, as on kvd's peer port.
     text = code == Code::kUnimplemented
-               ? "the server does not offer the etcd API on this port; use the client port of a "
-                 "member (2379 by default), not its peer port"
-               : "the server gave no reason for the error " + absl::StatusCodeToString(code);
+               ? "the server does not serve the etcd API on this port; use a member's client port "
+                 "(2379 by default), not its peer port"
+               : "the server sent no message with the error " + absl::StatusCodeToString(code);
   }
   return absl::Status(code, text);
 }
@@ -101,7 +101,7 @@ absl::Status CheckToken(const std::string& token) {
   if (bad == token.end()) return absl::OkStatus();
   return InvalidArgument(
       "byte {} of the authentication token is {:#04x}; a token may contain only printable ASCII "
-      "characters, and no line break",
+      "characters and no line breaks",
       bad - token.begin() + 1, static_cast<unsigned char>(*bad));
 }
 
@@ -119,24 +119,24 @@ std::string Reason(const grpc::Status& status) {
   std::string text = status.error_message();
   if (text.starts_with(kNoMemberHere)) return text;
   if (Contains(text, "http1.x server")) {
-    return "the server speaks HTTP/1.1 instead of gRPC; use the client port of a member (2379 by "
+    return "the server speaks HTTP/1.1 instead of gRPC; use a member's client port (2379 by "
            "default), not its admin port";
   }
   if (Contains(text, "Failed parsing HTTP/2")) {
-    return "the server does not speak gRPC; use the client port of a member (2379 by default), and "
-           "write https:// before the endpoint if it uses TLS";
+    return "the server does not speak gRPC; use a member's client port (2379 by default), and "
+           "prefix the endpoint with https:// if it uses TLS";
   }
   if (Contains(text, "WRONG_VERSION_NUMBER") || Contains(text, "wrong version number")) {
-    return "the server does not use TLS; write http:// before the endpoint";
+    return "the server does not use TLS; prefix the endpoint with http://";
   }
   for (std::string_view silent : {"handshaker shutdown", "connection attempt timed out"}) {
     if (text.find(silent) != std::string::npos) return "connection timed out";
   }
   if (Contains(text, "Handshake read failed")) {
-    return "the server did not answer the TLS handshake; if it does not use TLS, write http:// "
-           "before the endpoint";
+    return "the server did not respond to the TLS handshake; if it does not use TLS, prefix the "
+           "endpoint with http://";
   }
-  if (std::optional<std::string> refusal = ExtractCertificateError(text)) return *refusal;
+  if (std::optional<std::string> rejection = ExtractCertificateError(text)) return *rejection;
   // The reason is the last part, after the address and gRPC's own words.
   for (std::string_view prefix : {std::string_view("DNS resolution failed"), kNoConnection}) {
     if (!Contains(text, prefix)) continue;
@@ -171,7 +171,7 @@ absl::StatusOr<Target> ParseEndpoint(const std::string& endpoint, bool tls_by_de
   const absl::StatusOr<Url> url = ParseUrlOrSocket(StandardForm(endpoint));
   if (!url.ok()) {
     return InvalidArgument(
-        "endpoint \"{}\" {}; write it as host:port, for example 127.0.0.1:2379 or "
+        "endpoint \"{}\" {}; expected host:port, for example 127.0.0.1:2379 or "
         "https://db.example:2379",
         endpoint, Message(url.status()));
   }
@@ -272,12 +272,12 @@ CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints) {
 
 RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
   constexpr RetryDecision kRetry{.outcome = WriteOutcome::kNotDone, .retry = true};
-  constexpr RetryDecision kRefused{.outcome = WriteOutcome::kNotDone, .retry = false};
+  constexpr RetryDecision kRejected{.outcome = WriteOutcome::kNotDone, .retry = false};
   if (code == Code::kOk) return {.outcome = WriteOutcome::kDone, .retry = false};
   // "Too many requests" is safe to retry. Match the text, because etcd sends the code Unknown.
   if (text == api::Error::kTooManyRequests.text) return kRetry;
   if (kind == Kind::kRead) {
-    return code == Code::kUnavailable || code == Code::kDeadlineExceeded ? kRetry : kRefused;
+    return code == Code::kUnavailable || code == Code::kDeadlineExceeded ? kRetry : kRejected;
   }
   switch (code) {
     case Code::kInvalidArgument:
@@ -290,7 +290,7 @@ RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
     case Code::kOutOfRange:
     case Code::kUnimplemented:
     case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
-      return kRefused;
+      return kRejected;
     case Code::kUnavailable:
       // Retry these errors, because the server sends them before it appends to the Raft log.
       if (text == api::Error::kNoLeader.text || text.starts_with(kNoMemberHere) ||
@@ -301,7 +301,7 @@ RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
       }
       // Retry, because the server had just closed the connection and gRPC never sent the request.
       if (text.starts_with(kNoConnection)) return kRetry;
-      if (text == api::Error::kUnhealthy.text) return kRefused;
+      if (text == api::Error::kUnhealthy.text) return kRejected;
       [[fallthrough]];
     default:
       return {.outcome = WriteOutcome::kUnknown, .retry = false};
@@ -313,9 +313,8 @@ absl::Status ClusterIdGuard::Check(const pb::ResponseHeader& header) {
   // A proxy may leave the ID out.
   if (header.cluster_id() == id_ || header.cluster_id() == 0) return absl::OkStatus();
   return kOtherClusterTag.AddTo(
-      OutOfRange("the cluster ID has changed from {:x} to {:x}, for example in a restore, so "
-                 "earlier revisions "
-                 "are no longer valid; read the keys again",
+      OutOfRange("the cluster ID has changed from {:x} to {:x}, for example after a restore, so "
+                 "earlier revisions are no longer valid; read the keys again",
                  id_, header.cluster_id()));
 }
 
@@ -363,14 +362,14 @@ class RpcClient::Endpoint {
     }
     std::erase(old_channels_, nullptr);
   }
-  // Returns why the server refuses our TLS handshake. Blocks unless the result is cached.
-  std::optional<std::string> WhyRefused(std::chrono::seconds timeout) {
+  // Returns why the server rejects our TLS handshake. Blocks unless the result is cached.
+  std::optional<std::string> WhyRejected(std::chrono::seconds timeout) {
     std::lock_guard lock(mutex_);
     if (Clock::now() >= rejection_expiry_) {
-      refusal_ = ProbeTlsRejection(options(), target_.url, timeout);
+      rejection_ = ProbeTlsRejection(options(), target_.url, timeout);
       rejection_expiry_ = Clock::now() + kRejectionCacheMaxAge;
     }
-    return refusal_;
+    return rejection_;
   }
 
  private:
@@ -395,7 +394,7 @@ class RpcClient::Endpoint {
 
   std::mutex mutex_;  // Guards the fields below.
   Clock::time_point rejection_expiry_;
-  std::optional<std::string> refusal_;
+  std::optional<std::string> rejection_;
 };
 
 struct RpcClient::State {
@@ -625,10 +624,9 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       return;
     }
     // Suggest a TLS mismatch, because the server closes the connection if only one side uses TLS.
-    reasons_[endpoint_index_] =
-        std::string("the server closed the connection; if it ") +
-        (endpoint().tls() ? "does not use TLS, write http://" : "uses TLS, write https://") +
-        " before the endpoint";
+    reasons_[endpoint_index_] = fmt::format(
+        "the server closed the connection; if it {} TLS, prefix the endpoint with {}",
+        endpoint().tls() ? "does not use" : "uses", endpoint().tls() ? "http://" : "https://");
   }
 
   // Adds TLS handshake errors to `reasons_`. This is slow, so it runs only when the call fails.
@@ -638,7 +636,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     const std::chrono::seconds timeout(state_->has_succeeded ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_tls_rejected_[i]) continue;
-      reasons_[i] = state_->endpoints[i]->WhyRefused(timeout).value_or(reasons_[i]);
+      reasons_[i] = state_->endpoints[i]->WhyRejected(timeout).value_or(reasons_[i]);
     }
   }
 
@@ -676,7 +674,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   absl::Status Unreachable() {
     FindTlsRejections();
-    std::string text = "no endpoint can be reached: ";
+    std::string text = "cannot reach any endpoint: ";
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (i > 0) text += "; ";
       if (reasons_[i].empty()) reasons_[i] = "not tried before the timeout";
@@ -758,7 +756,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   bool renewed_token_ = false;
   bool send_password_ = false;            // Whether the next request carries the password.
   std::vector<std::string> reasons_;      // The last error of each endpoint.
-  std::vector<bool> maybe_tls_rejected_;  // Per endpoint: the error may be a refused TLS handshake.
+  std::vector<bool> maybe_tls_rejected_;  // Per endpoint: the error may be a failed TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
   Done<std::string> done_;
 
@@ -770,7 +768,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
 absl::Status RpcClient::Check(const Options& options) {
   if (options.endpoints.empty()) {
-    return absl::InvalidArgumentError("no endpoint is given; set --endpoints");
+    return absl::InvalidArgumentError("no endpoints specified; set --endpoints");
   }
   for (const std::string& endpoint : options.endpoints) {
     RETURN_IF_ERROR(ParseEndpoint(endpoint, options.tls).status());
@@ -830,7 +828,7 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
   const size_t first = state_->current, count = state_->endpoints.size();
   std::vector<std::shared_ptr<Attempts>> calls;
   for (size_t i = 0; i < count; ++i) {
-    // Every call fails over to the other endpoints by itself. So if the first call fails, no
+    // Every call fails over to the other endpoints on its own. So if the first call fails, no
     // endpoint could serve it, and its error is the result. Errors of later calls are ignored.
     const auto done = [race, i](CallResult<std::string> answer) {
       if (answer.ok() || i == 0)
@@ -987,7 +985,7 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
     bool got_response = false;
     while (const std::optional<std::string> message = stream.Read()) {
       got_response = true;
-      if (absl::Status refused = each(*message); !refused.ok()) return answer(refused, endpoint);
+      if (absl::Status error = each(*message); !error.ok()) return answer(error, endpoint);
     }
     const absl::Status status = stream.Finish();
     const bool should_retry = !got_response && Clock::now() < start_deadline &&

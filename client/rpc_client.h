@@ -255,7 +255,7 @@ class RpcClient {
         method.path, request.SerializeAsString(), options, [&each](const std::string& bytes) {
           Response response;
           if (!response.ParseFromString(bytes)) {
-            return absl::InternalError("the server sent a response that cannot be parsed");
+            return absl::InternalError("cannot parse the server's response");
           }
           return each(std::move(response));
         });

@@ -22,11 +22,11 @@ namespace {
 
 namespace grpc_tls = grpc::experimental;
 
-constexpr std::string_view kServerCertificate = "the certificate of the server";
+constexpr std::string_view kServerCertificate = "the server certificate";
 constexpr std::string_view kClientCertificate = "the certificate in --cert";
 // These markers enclose ServerVerifier's error, so that it can be cut out of gRPC's message.
-constexpr std::string_view kRefusalBegin = "<refusal>";
-constexpr std::string_view kRefusalEnd = "</refusal>";
+constexpr std::string_view kRejectionBegin = "<refusal>";
+constexpr std::string_view kRejectionEnd = "</refusal>";
 
 class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
  public:
@@ -39,10 +39,11 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
   bool Verify(grpc_tls::TlsCustomVerificationCheckRequest* request,
               std::function<void(grpc::Status)>, grpc::Status* status) override {
     const grpc::string_ref pem = request->peer_cert_full_chain();
-    const std::optional<std::string> refusal = FindFault({pem.begin(), pem.end()});
-    *status = refusal ? grpc::Status(grpc::StatusCode::UNAUTHENTICATED,
-                                     fmt::format("{}{}{}", kRefusalBegin, *refusal, kRefusalEnd))
-                      : grpc::Status::OK;
+    const std::optional<std::string> rejection = FindFault({pem.begin(), pem.end()});
+    *status = rejection
+                  ? grpc::Status(grpc::StatusCode::UNAUTHENTICATED,
+                                 fmt::format("{}{}{}", kRejectionBegin, *rejection, kRejectionEnd))
+                  : grpc::Status::OK;
     return true;  // Tells gRPC that the verification has completed synchronously.
   }
   void Cancel(grpc_tls::TlsCustomVerificationCheckRequest*) override {}
@@ -56,7 +57,7 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
 
   std::optional<std::string> FindFault(std::string pem) const {
     const absl::StatusOr<tls::Chain> chain = tls::ParseCertificates({.content = std::move(pem)});
-    if (!chain.ok()) return "the server has sent no certificate";
+    if (!chain.ok()) return "the server sent no certificate";
     tls::Requirements requirements{.now = absl::Now(), .host = hosts_.front()};
     for (const std::string& host : hosts_) {
       if (tls::IsValidFor(*chain->front(), host)) requirements.host = host;
@@ -71,7 +72,7 @@ class ServerVerifier final : public grpc_tls::ExternalCertificateVerifier {
     const bool unknown_issuer = fault.code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
                                 fault.code == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE;
     return fault.Describe(kServerCertificate) +
-           (unknown_issuer ? "; set --cacert to the certificate of its CA" : "");
+           (unknown_issuer ? "; set --cacert to its CA certificate" : "");
   }
 
   const std::vector<std::string> hosts_;
@@ -159,7 +160,7 @@ std::string DescribeAlert(const Options& options, int alert) {
     return "the server requires a client certificate; set --cert and --key";
   }
   std::string text =
-      fmt::format("the server refused the TLS handshake ({})", SSL_alert_desc_string_long(alert));
+      fmt::format("the server rejected the TLS handshake ({})", SSL_alert_desc_string_long(alert));
   if (!client_certificates.ok()) {
     return text + (may_lack_certificate
                        ? "; if it requires a client certificate, set --cert and --key"
@@ -176,8 +177,7 @@ std::string DescribeAlert(const Options& options, int alert) {
     return fmt::format("{}: {} has no valid chain to a CA that the server trusts", text,
                        kClientCertificate);
   }
-  return fmt::format("{}; the log of the server says what is wrong with {}", text,
-                     kClientCertificate);
+  return fmt::format("{}; see the server log for what is wrong with {}", text, kClientCertificate);
 }
 
 }  // namespace
@@ -220,10 +220,10 @@ std::shared_ptr<grpc::ChannelCredentials> TlsCredentials(const Options& options,
 }
 
 std::optional<std::string> ExtractCertificateError(std::string_view error) {
-  const size_t begin = error.find(kRefusalBegin);
+  const size_t begin = error.find(kRejectionBegin);
   if (begin == std::string_view::npos) return std::nullopt;
-  error.remove_prefix(begin + kRefusalBegin.size());
-  return std::string(error.substr(0, error.find(kRefusalEnd)));
+  error.remove_prefix(begin + kRejectionBegin.size());
+  return std::string(error.substr(0, error.find(kRejectionEnd)));
 }
 
 std::optional<std::string> ProbeTlsRejection(const Options& options, const Url& server,

@@ -80,7 +80,7 @@ std::optional<pb::WatchResponse> Watcher::Next() {
 // Opens a stream and sends the watch request. If it fails permanently, it also sets `status_`.
 bool Watcher::Connect() {
   if (attempted_ && reconnect_ == Reconnect::kNo) {
-    status_ = absl::UnavailableError("the watch has lost its connection");
+    status_ = absl::UnavailableError("the watch lost its connection");
     return false;
   }
   attempted_ = true;

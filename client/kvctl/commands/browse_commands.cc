@@ -19,7 +19,7 @@ constexpr size_t kTreeLinesMax = 10'000;
 
 struct TreeArguments : Arguments {
   int64_t depth = Bind(&depth, "depth", "maximum number of levels (0: all)");
-  bool sizes = Bind(&sizes, "sizes", "show sizes as well (reads all values)");
+  bool sizes = Bind(&sizes, "sizes", "also show sizes (reads all values)");
   int64_t rev = Bind(&rev, "rev", "read at this revision (0: latest)");
 };
 
@@ -94,16 +94,17 @@ void PrintChange(const KeyChange& change, bool keys_only) {
 struct DiffArguments : Arguments {
   int64_t rev = Bind(&rev, "rev", "the older revision (required)");
   int64_t rev2 = Bind(&rev2, "rev2", "the newer revision (0: latest)");
-  bool keys_only = Bind(&keys_only, "keys-only", "print and compare no values");
+  bool keys_only = Bind(&keys_only, "keys-only", "compare and print only the keys");
 };
 
 Outcome ShowDiff(const DiffArguments& arguments) {
   if (arguments.rest.size() > 1)
-    return InvalidArgument("diff takes only a prefix; --rev and --rev2 name the revisions");
+    return InvalidArgument(
+        "diff accepts only a prefix; specify the revisions with --rev and --rev2");
   if (arguments.rev <= 0 || arguments.rev2 < 0) {
     return InvalidArgument(
-        "diff needs --rev with a revision of 1 or more, and --rev2 must not be negative; "
-        "`kvctl history KEY` shows revisions");
+        "diff requires --rev to be at least 1, and --rev2 must not be negative; use `kvctl history "
+        "KEY` to find a revision");
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool keys_only = arguments.keys_only;
@@ -132,34 +133,33 @@ Outcome ShowDiff(const DiffArguments& arguments) {
 std::vector<Command> BrowseCommands() {
   return {
       {.name = "tree",
-       .summary = "Shows keys as a tree, split at each /, with counts",
+       .summary = "Show keys as a directory tree, with key counts",
        .arguments = "[prefix]",
-       .text =
-           "Reads all keys at one revision. If the tree has more than 10000 lines, only its upper "
-           "levels are\nshown. Use -w json for scripts.\n\n"
-           "Examples:\n"
-           "  kvctl tree /registry/ --depth 1\n"
-           "  kvctl tree --sizes",
+       .text = "Reads all keys at a single revision and splits them at each /. If the tree\n"
+               "exceeds 10,000 lines, only its top levels are shown. Use -w json in scripts.\n\n"
+               "Examples:\n"
+               "  kvctl tree /registry/ --depth 1\n"
+               "  kvctl tree --sizes",
        .run = WithUsageCheck(ShowTree),
        .suggested_for = {"ls", "list"}},
       {.name = "diff",
-       .summary = "Shows what changed between two revisions",
+       .summary = "Show what changed between two revisions",
        .arguments = "[prefix]",
-       .text = "Prints a line for each key that was added (+), removed (-) or changed (~). For a\n"
-               "long value, the changed lines follow, as `kvctl get --decode` shows them. With\n"
-               "--keys-only, ~ also marks keys that were put again with the same value. Neither\n"
-               "revision may be compacted.\n\n"
+       .text = "Prints one line for each key that was added (+), removed (-) or changed (~).\n"
+               "Long values are followed by a diff in the format of `kvctl get --decode`. With\n"
+               "--keys-only, ~ also marks keys that were rewritten with the same value. The\n"
+               "command fails if either revision has been compacted.\n\n"
                "Examples:\n"
                "  kvctl diff /config/ --rev 1000\n"
                "  kvctl diff --rev 1000 --rev2 1200 --keys-only",
        .run = ShowDiff},
       {.name = "edit",
-       .summary = "Edits the value of a key in a text editor",
+       .summary = "Edit a key's value in a text editor",
        .arguments = "<key>",
-       .text = "The editor is $VISUAL, $EDITOR or vi. The value is written only if the key has not "
-               "changed in the\nmeantime; otherwise your text is kept in a file and its name is "
-               "printed. The key keeps its lease. If\nthe value did not end with a newline, a "
-               "newline added by the editor is removed.\n\n"
+       .text = "Opens the value in $VISUAL, $EDITOR or vi, and saves it only if the key hasn't\n"
+               "changed in the meantime. On a conflict, kvctl keeps your text in a file and\n"
+               "prints its path. The key keeps its lease. A trailing newline added by the editor\n"
+               "is removed, unless the original value ended with one.\n\n"
                "Examples:\n"
                "  EDITOR=nano kvctl edit /config/app",
        .run = WithUsageCheck(Edit)},

@@ -87,7 +87,7 @@ class ClusterCheck {
     cluster_ = *cluster;
     const absl::Status& diagnosed = cluster_.diagnosis.status();
     if (!diagnosed.ok() && !absl::IsUnimplemented(diagnosed)) {
-      Report(false, "cannot get the status of the cluster: " + Text(diagnosed));
+      Report(false, "cannot get the cluster status: " + Text(diagnosed));
     }
   }
 
@@ -102,7 +102,7 @@ class ClusterCheck {
     std::string_view who = "members";
     for (const MemberSurvey& line : cluster.members) {
       if (!line.status) {
-        who = "members that answered";
+        who = "members that responded";
         const std::string text = fmt::format("no status from {}: {}", Label(line), Errors(line));
         if (line.asked) {
           Report(false, text);
@@ -165,7 +165,7 @@ class ClusterCheck {
       if (found) {
         Report(true, fmt::format("read it at {}", endpoint));
       } else if (read.ok()) {
-        Report(false, fmt::format("the read at {} does not return the write", endpoint));
+        Report(false, fmt::format("the read at {} did not return the written value", endpoint));
       } else {
         Report(false, fmt::format("the read failed: {}", ErrorText(read)));
       }
@@ -241,7 +241,7 @@ class ClusterCheck {
     if (uploaded) return Report(true, "the backup contains the write");
     const auto& members = cluster_.diagnosis->members();
     if (const auto member = std::ranges::find_if(members, backup_fails); member != members.end()) {
-      return Report(false, fmt::format("the backup fails on {}: {}", member->name(),
+      return Report(false, fmt::format("the backup is failing on {}: {}", member->name(),
                                        member->backup().error()));
     }
     // The backup's ID (its timeline) is known only after the first requests to the backup store
@@ -250,7 +250,7 @@ class ClusterCheck {
     if (backup.timeline() == 0 && backup.restorable_time() == 0) {
       return Report(
           false,
-          fmt::format("the backup store {} has not answered; check that the members can reach it",
+          fmt::format("the backup store {} is not responding; check that the members can reach it",
                       backup.url()));
     }
     Note("the backup reports no error, but does not contain the write yet; see `kvctl status`");
@@ -276,20 +276,21 @@ Outcome CheckCluster(const ClusterCheckArguments& arguments) {
 Command CheckCommand() {
   const Command cluster{
       .name = "cluster",
-      .summary =
-          "Tests that all members respond and agree, and that reads, writes and watches work",
+      .summary = "Run an end-to-end test of members, reads, writes and watches",
       .text =
-          "Writes a key, reads it at each endpoint, deletes it, and checks that a watch reports\n"
-          "both changes. The other members must apply the write. If there is a continuous backup,\n"
-          "waits up to 30s (or --command-timeout) for the upload, and fails if it does not work.\n"
-          "Then prints ADVICE where the cluster differs from the checklist in "
-          "docs/operate/production.md.\n"
-          "The exit code is 1 if any test fails. Advice does not change it.\n\n"
+          "Checks that all members respond and agree on the leader. Then writes a key,\n"
+          "reads it from each endpoint, deletes it, and checks that a watch reports both\n"
+          "changes. Members that aren't in --endpoints must also apply the write. If\n"
+          "continuous backup is enabled, the command waits up to 30s (or --command-timeout)\n"
+          "for the upload, and fails if the backup isn't working.\n\n"
+          "Finally, it prints an ADVICE line wherever the cluster deviates from the\n"
+          "checklist in docs/operate/production.md. The exit code is 1 if any test fails;\n"
+          "advice doesn't affect it.\n\n"
           "Examples:\n"
           "  kvctl check cluster --members 3",
       .run = CheckCluster};
   return {.name = "check",
-          .summary = "Tests that the cluster works",
+          .summary = "Test that the cluster works",
           .children = {cluster, UnsupportedEtcdctlCommand("perf"),
                        UnsupportedEtcdctlCommand("datascale")}};
 }

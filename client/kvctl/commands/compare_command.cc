@@ -85,8 +85,8 @@ class Comparison {
                                    [&] { return WithStoreName(1, second.Next()); }, compare));
     compared_.push_back(revisions_read[0] == revisions_read[1]
                             ? fmt::format("{} keys at revision {}", keys, revisions_read[0])
-                            : fmt::format("{} keys at the revisions {} and {}", keys,
-                                          revisions_read[0], revisions_read[1]));
+                            : fmt::format("{} keys at revisions {} and {}", keys, revisions_read[0],
+                                          revisions_read[1]));
     return absl::OkStatus();
   }
 
@@ -106,9 +106,10 @@ class Comparison {
     const auto first = stores_[0].AuthStatus();
     const auto second = stores_[1].AuthStatus();
     if (!first.ok() || !second.ok() || !*first || !*second) {
-      Warn("it is unknown whether authentication is on in both stores; one of them does not tell");
+      Warn(
+          "cannot compare whether authentication is enabled: one of the stores does not report it");
     } else if ((*first)->enabled() != (*second)->enabled()) {
-      Report("authentication", fmt::format("on {}", kOnlyIn[(*first)->enabled() ? 0 : 1]));
+      Report("authentication", fmt::format("enabled {}", kOnlyIn[(*first)->enabled() ? 0 : 1]));
     }
     return absl::OkStatus();
   }
@@ -123,8 +124,8 @@ class Comparison {
     const bool all_shown = arguments_.limit == 0 || differences_ <= arguments_.limit;
     PrintResult(arguments_,
                 fmt::format("The stores have {} difference{}{}. {}\n", differences_,
-                            differences_ == 1 ? "" : "s", all_shown ? "" : "; --limit=0 shows all",
-                            compared),
+                            differences_ == 1 ? "" : "s",
+                            all_shown ? "" : "; use --limit=0 to see all", compared),
                 fields);
     return kError;
   }
@@ -151,15 +152,15 @@ class Comparison {
     ASSIGN_OR_RETURN(const bool compacted,
                      WithStoreName(store_ahead, stores_[store_ahead].IsCompacted(common, key)));
     if (compacted) {
-      Warn(fmt::format("the stores have no revision in common; they are read at {} and {}", first,
-                       second));
+      Warn(fmt::format("the stores have no revision in common; comparing revisions {} and {}",
+                       first, second));
     } else if (first > second) {
       // Count this as a difference, because it means that a migration from the first store to the
       // second has missed these writes.
       Report(fmt::format("revisions {} to {}", second + 1, first), kOnlyIn[0]);
     } else {
       Warn(
-          fmt::format("the second store has gone on to revision {}; its changes after revision {} "
+          fmt::format("the second store has advanced to revision {}; its changes after revision {} "
                       "are not compared",
                       second, first));
     }
@@ -173,7 +174,7 @@ class Comparison {
     for (const size_t store : {0U, 1U}) {
       absl::StatusOr<Descriptions> described = std::invoke(read, stores_[store]);
       if (absl::IsPermissionDenied(described.status())) {
-        Warn(fmt::format("{} are not compared, because this user may not read them", what));
+        Warn(fmt::format("{} are not compared: permission denied", what));
         return absl::OkStatus();
       }
       ASSIGN_OR_RETURN(found[store], WithStoreName(store, std::move(described)));
@@ -240,23 +241,22 @@ Outcome CompareStores(const CompareArguments& arguments) {
 }  // namespace
 
 Command CompareCommand() {
-  return {
-      .name = "compare",
-      .summary = "Compares two stores, etcd or kvd, and names what differs",
-      .arguments = "<endpoints> <endpoints>",
-      .text =
-          "Compares each key with its value, revisions, version and lease, at the newest revision "
-          "that both stores\nhave. Without --prefix and --rev, it also compares leases, users and "
-          "roles as they are now, except for\npasswords. Later revisions of the first store count "
-          "as a difference; those of the second do not.\nThe exit code is 0 if the stores are "
-          "equal.\n\n"
-          "Both stores get the same TLS and user flags. If a --dest-... flag is given, the second "
-          "store gets only\nthose.\n\n"
-          "Examples:\n"
-          "  kvctl compare etcd:2379 kvd:2379\n"
-          "  kvctl compare etcd:2379 kvd:2379 --prefix /registry/pods/ --rev 1234",
-      .flags = DestinationFlags(),
-      .run = WithUsageCheck(CompareStores)};
+  return {.name = "compare",
+          .summary = "Compare two kvd or etcd stores and list their differences",
+          .arguments = "<endpoints> <endpoints>",
+          .text =
+              "Compares the value, revisions, version and lease of every key, at the latest\n"
+              "revision that both stores have. Unless you pass --prefix or --rev, it also\n"
+              "compares the current leases, users and roles (but not passwords). It counts as a\n"
+              "difference if the first store is ahead of the second, but not the other way\n"
+              "around. The exit code is 0 if the stores are equal.\n\n"
+              "The TLS and user flags apply to both stores. If you pass any --dest-... flag,\n"
+              "the second store uses only the --dest-... flags.\n\n"
+              "Examples:\n"
+              "  kvctl compare etcd:2379 kvd:2379\n"
+              "  kvctl compare etcd:2379 kvd:2379 --prefix /registry/pods/ --rev 1234",
+          .flags = DestinationFlags(),
+          .run = WithUsageCheck(CompareStores)};
 }
 
 }  // namespace kv::kvctl

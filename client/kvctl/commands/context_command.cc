@@ -16,7 +16,7 @@ namespace {
 
 absl::StatusOr<std::string> ContextNameFrom(const Arguments& arguments) {
   if (arguments.rest.size() == 1 && !arguments.rest[0].empty()) return arguments.rest[0];
-  return InvalidArgument("{} needs one argument: the name of a context", arguments.path);
+  return InvalidArgument("{} requires one argument: the context name", arguments.path);
 }
 
 Outcome SaveAndReport(const Arguments& arguments, const Contexts& contexts, std::string_view text) {
@@ -29,7 +29,7 @@ Outcome SetContext(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const std::string name, ContextNameFrom(arguments));
   ASSIGN_OR_RETURN(const Context settings, ContextFrom(arguments));
   if (settings.empty())
-    return InvalidArgument("context set needs a flag to save, such as --endpoints");
+    return InvalidArgument("context set requires at least one flag to save, such as --endpoints");
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   Context& context = contexts.by_name[name];
   // The flags of each pair are alternatives, so setting one removes the other from the context.
@@ -118,44 +118,44 @@ Outcome ShowContext(const Arguments& arguments) {
 Command ContextCommand() {
   Command context{
       .name = "context",
-      .summary = "Saves endpoints, certificates and user under a name",
+      .summary = "Manage saved connection settings (endpoints, TLS and user)",
       .text =
-          "Contexts are in ~/.config/kvd/config.yaml. Commands use the current one, or the\n"
-          "one that --context names. A flag overrides the environment, and the environment\n"
-          "overrides the context. A context is not used for endpoints that it does\n"
-          "not list, unless --context and --endpoints are both on the command line.\n"
-          "With --context, variables that are set for another cluster are ignored.\n\n"
+          "Contexts are stored in ~/.config/kvd/config.yaml. Commands use the current\n"
+          "context unless you select another with --context. Flags override environment\n"
+          "variables, which override the context.\n\n"
+          "A context only applies to the endpoints that it lists, unless you pass both\n"
+          "--context and --endpoints on the command line. With --context, environment\n"
+          "variables meant for another cluster are ignored.\n\n"
           "Examples:\n"
           "  kvctl context set local --endpoints 127.0.0.1:2379\n"
           "  kvctl context use local\n"
           "  kvctl --context local status",
       .children =
           {{.name = "delete",
-            .summary = "Deletes a context",
+            .summary = "Delete a context",
             .arguments = "<context>",
             .run = DeleteContext},
-           {.name = "list", .summary = "Lists the contexts", .run = ListContexts},
+           {.name = "list", .summary = "List the contexts", .run = ListContexts},
            {.name = "set",
-            .summary = "Creates a context from the flags, or changes one",
+            .summary = "Create or update a context",
             .arguments = "<context>",
             .text =
-                "Saves the flags for endpoints, TLS, user and timeouts (`kvctl options`). An "
-                "empty\n"
-                "value removes a file, a command or the user. A password is never saved; name a\n"
-                "file or a command for it.\n\n"
+                "Saves the endpoint, TLS, user and timeout flags (see `kvctl options`). To remove\n"
+                "a file, a command or the user, set it to an empty value. Passwords are never\n"
+                "saved, so use --password-file or --password-command instead.\n\n"
                 "Examples:\n"
                 "  kvctl context set prod --endpoints https://db1:2379 --cacert ca.crt\n"
                 "  kvctl context set prod --user root --password-command 'pass show kvd'",
             .run = SetContext},
            {.name = "show",
-            .summary = "Shows the settings of a context, by default the current one",
+            .summary = "Show a context's settings (default: the current context)",
             .arguments = "[context]",
             .run = WithUsageCheck(ShowContext)},
            {.name = "unset",
-            .summary = "Leaves no context as the current one",
+            .summary = "Unset the current context",
             .run = WithUsageCheck(UnsetContext)},
            {.name = "use",
-            .summary = "Makes a context the current one",
+            .summary = "Switch to a context",
             .arguments = "<context>",
             .run = UseContext}},
       .suggested_for = {"config"}};

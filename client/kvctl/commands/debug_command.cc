@@ -96,7 +96,7 @@ void AddToBundle(const Session& session, const MemberSurvey& line, size_t number
   if (!info.ok()) {
     return note_missing("the settings and metrics",
                         absl::IsPermissionDenied(info.status)
-                            ? "permission denied; log in as a user with the role root"
+                            ? "permission denied; log in as a user with the root role"
                             : ErrorText(info));
   }
   bundle.files[folder + "/settings.json"] =
@@ -111,7 +111,7 @@ Outcome WriteBundle(const Arguments& arguments) {
       arguments.rest.empty() ? fmt::format("kvd-bundle-{}.tar.gz", time) : arguments.rest[0];
   const bool to_stdout = path == "-";
   if (to_stdout && isatty(STDOUT_FILENO) != 0) {
-    return InvalidArgument("standard output is a terminal; redirect it into a file or a program");
+    return InvalidArgument("standard output is a terminal; redirect it to a file or a pipe");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
@@ -120,7 +120,7 @@ Outcome WriteBundle(const Arguments& arguments) {
     bundle.files["status.json"] = AsJson(*status).dump(2) + "\n";
     bundle.files["events.txt"] = EventLines(*status);
   } else {
-    bundle.missing.push_back("the status and the events: " + Text(status.status()));
+    bundle.missing.push_back("the status and events: " + Text(status.status()));
   }
   if (cluster.voters == 0)
     bundle.missing.emplace_back("members outside --endpoints: no endpoint sent the member list");
@@ -129,9 +129,10 @@ Outcome WriteBundle(const Arguments& arguments) {
   // Choose the exit code now, because members outside --endpoints don't make the bundle partial.
   const Exit code = bundle.missing.empty() ? kOk : kPartial;
   if (!bundle.not_asked.empty()) {
-    bundle.missing.push_back(fmt::format(
-        "the settings and metrics of {}: a member outside --endpoints reports only its status",
-        fmt::join(bundle.not_asked, ", ")));
+    bundle.missing.push_back(
+        fmt::format("the settings and metrics of {}: members that are not in --endpoints report "
+                    "only their status",
+                    fmt::join(bundle.not_asked, ", ")));
   }
   std::string& about = bundle.files["about.txt"];
   about = fmt::format("Written by kvctl {} ({}) at {}.\n", api::kKvdVersion, api::kCommit, time);
@@ -141,12 +142,12 @@ Outcome WriteBundle(const Arguments& arguments) {
   const int error =
       to_stdout ? WriteGzip(dup(STDOUT_FILENO), tar) : WriteNewGzip(OwnedPath(path), tar);
   if (error != 0) {
-    return Fail(kInputOutput, fmt::format("cannot write {}: {}; name another file", target,
+    return Fail(kInputOutput, fmt::format("cannot write {}: {}; choose another file", target,
                                           std::strerror(error)));
   }
-  for (const std::string& part : bundle.missing) Warn("the bundle lacks " + part);
+  for (const std::string& part : bundle.missing) Warn("the bundle is missing " + part);
   const std::string done =
-      fmt::format("Wrote {}. It has the names, addresses and file paths of the members.\n", target);
+      fmt::format("Wrote {}. It contains the members' names, addresses and file paths.\n", target);
   if (to_stdout) {
     fmt::print(stderr, "{}", done);
   } else {
@@ -160,20 +161,21 @@ Outcome WriteBundle(const Arguments& arguments) {
 Command DebugCommand() {
   const Command bundle{
       .name = "bundle",
-      .summary = "Writes one archive for a bug report",
+      .summary = "Create a diagnostics archive for a bug report",
       .arguments = "[file]",
       .text =
-          "Collects the status and events of all members, and the metrics and settings of each\n"
-          "endpoint. The archive has no keys, values or secrets. Needs the role root.\n"
-          "The default file is kvd-bundle-TIME.tar.gz. The file - is standard output.\n\n"
-          "Exit codes: 7 if the archive was written, but a member is down or has refused a part;\n"
-          "6 if the file exists.\n\n"
+          "Collects the status and events of all members, and the metrics and settings of\n"
+          "each endpoint. The archive contains no keys, values or secrets. Requires the\n"
+          "root role. The default file name is kvd-bundle-TIME.tar.gz; use - for standard\n"
+          "output.\n\n"
+          "Exit codes: 6 if the file already exists; 7 if the archive is incomplete because\n"
+          "a member is down or rejected a request.\n\n"
           "Examples:\n"
           "  kvctl debug bundle\n"
           "  kvctl debug bundle report.tar.gz\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl debug bundle - > report.tar.gz",
       .run = WithUsageCheck(WriteBundle)};
-  return {.name = "debug", .summary = "Collects facts for a bug report", .children = {bundle}};
+  return {.name = "debug", .summary = "Collect diagnostics for a bug report", .children = {bundle}};
 }
 
 }  // namespace kv::kvctl

@@ -85,7 +85,7 @@ absl::StatusOr<bool> ConfirmDeletion(const RangeArguments& arguments, const Sess
   const absl::StatusOr<int64_t> keys =
       PreviewDeletion(arguments, session, request, kConfirmationThreshold);
   if (absl::IsPermissionDenied(keys.status())) {
-    Print("This user may not read the keys, so their number is unknown.\n");
+    Print("Cannot count the keys, because you don't have permission to read them.\n");
   } else {
     RETURN_IF_ERROR(AsGeneralError(keys.status()));
     if (*keys <= kConfirmationThreshold) return false;
@@ -96,7 +96,8 @@ absl::StatusOr<bool> ConfirmDeletion(const RangeArguments& arguments, const Sess
 }
 
 struct DeleteCommandArguments : DeleteArguments {
-  bool dry_run = Bind(&dry_run, "dry-run", "only show what would be deleted, by prefix");
+  bool dry_run = Bind(&dry_run, "dry-run",
+                      "show what would be deleted, grouped by prefix, without deleting it");
   bool in_parts = Bind(&in_parts, "in-parts",
                        "split a large range into several requests, each with its own revision");
 };
@@ -154,7 +155,8 @@ Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
                           const pb::DeleteRangeRequest& request, int64_t mod_revision) {
   if (mod_revision < 0) return InvalidArgument("--if-mod-revision must not be negative");
   if (!request.range_end().empty() || arguments.dry_run)
-    return InvalidArgument("--if-mod-revision needs a single key, and doesn't support --dry-run");
+    return InvalidArgument(
+        "--if-mod-revision requires a single key and cannot be combined with --dry-run");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
   pb::TxnRequest txn = IfModRevision(request.key(), mod_revision);
@@ -191,13 +193,15 @@ Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
 
 Command DeleteCommand() {
   return {.name = "del",
-          .summary = "Deletes a key or a range of keys",
+          .summary = "Delete a key or a range of keys",
           .arguments = "<key> [range_end]",
           .text =
-              "Prints the number of deleted keys. A prefix is not a folder: /app also selects\n"
-              "/apple, and \"\" selects all keys. If standard input and output are terminals,\n"
-              "more than 100 keys need a yes (or --yes), and the last line says how to undo the\n"
-              "deletion with `kvctl revert`. Deleting a missing key is not an error.\n\n"
+              "Prints the number of deleted keys. Deleting a key that doesn't exist is not an\n"
+              "error. A prefix is not a directory: /app also matches /apple, and \"\" matches\n"
+              "all keys.\n\n"
+              "In an interactive terminal, kvctl asks for confirmation before deleting more\n"
+              "than 100 keys (skip this with --yes), and prints the `kvctl revert` command that\n"
+              "undoes the deletion.\n\n"
               "Examples:\n"
               "  kvctl del greeting\n"
               "  kvctl del /tmp/ --prefix --dry-run\n"

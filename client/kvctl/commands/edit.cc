@@ -45,18 +45,17 @@ pb::TxnRequest PutIfUnchanged(const std::string& key, const mvccpb::KeyValue* be
 // Explains a failed compare-and-swap: another client has changed or deleted the key.
 std::string DescribeConflict(const pb::TxnResponse& response) {
   if (response.responses_size() > 0 && response.responses(0).response_range().kvs_size() > 0) {
-    return fmt::format("the key was changed meanwhile, at revision {}",
+    return fmt::format("the key was modified concurrently, at revision {}",
                        response.responses(0).response_range().kvs(0).mod_revision());
   }
-  return "the key was deleted meanwhile";
+  return "the key was deleted concurrently";
 }
 
 // Reports that the write failed, and tells the user which file still holds the edited text.
 int KeepFile(Exit code, std::string_view what, const std::string& key, const std::string& path) {
-  return Fail(
-      code, fmt::format("{}. Your text is kept in {}. Check the current value with `kvctl get {}`, "
-                        "then write yours with `kvctl put {} < {}`, or edit again",
-                        what, path, ShellQuoted(key), ShellQuoted(key), ShellQuoted(path)));
+  return Fail(code, fmt::format("{}. Your text is saved in {}. Check the current value with `kvctl "
+                                "get {}`, then write yours with `kvctl put {} < {}`, or edit again",
+                                what, path, ShellQuoted(key), ShellQuoted(key), ShellQuoted(path)));
 }
 
 }  // namespace
@@ -87,7 +86,7 @@ Outcome Edit(const Arguments& arguments) {
   if (*value == old) {
     std::remove(path->c_str());
     PrintResult(arguments,
-                before == nullptr ? "empty text; the key is not created\n" : "not changed\n",
+                before == nullptr ? "empty text; the key was not created\n" : "not changed\n",
                 {{"changed", false}});
     return kOk;
   }
@@ -96,8 +95,8 @@ Outcome Edit(const Arguments& arguments) {
   if (!answer.response.succeeded()) {
     return KeepFile(
         kConflict,
-        fmt::format("{} is not written: {}", GoQuoted(key), DescribeConflict(answer.response)), key,
-        *path);
+        fmt::format("{} was not written: {}", GoQuoted(key), DescribeConflict(answer.response)),
+        key, *path);
   }
   std::remove(path->c_str());
   PrintResult(arguments, "OK\n",

@@ -10,7 +10,7 @@ namespace kv::kvctl {
 namespace {
 
 struct EndpointArguments : Arguments {
-  bool cluster = Bind(&cluster, "cluster", "use all endpoints of the member list");
+  bool cluster = Bind(&cluster, "cluster", "use the endpoints of all cluster members");
 };
 
 absl::StatusOr<std::vector<std::string>> EndpointsOf(const EndpointArguments& arguments,
@@ -120,29 +120,30 @@ Outcome ShowHashes(const HashArguments& arguments) {
 Command EndpointCommand() {
   return {
       .name = "endpoint",
-      .summary = "Shows health, status and key hash of each endpoint",
+      .summary = "Show the health, status or key hash of each endpoint",
       .flags = EndpointArguments().flags,
       .children = {
           {.name = "health",
-           .summary = "Checks the health of each endpoint",
-           .text =
-               "An endpoint is healthy if it answers a linearizable read, which needs a quorum, "
-               "and no alarm is\nactive. The exit code is 1 if an endpoint is unhealthy.\n\n"
-               "Examples:\n"
-               "  kvctl endpoint health --cluster\n"
-               "  kvctl --endpoints db1:2379,db2:2379 endpoint health -w table",
+           .summary = "Check the health of each endpoint",
+           .text = "An endpoint is healthy if it can serve a linearizable read, which requires a\n"
+                   "quorum, and no alarm is active. The exit code is 1 if any endpoint is "
+                   "unhealthy.\n\n"
+                   "Examples:\n"
+                   "  kvctl endpoint health --cluster\n"
+                   "  kvctl --endpoints db1:2379,db2:2379 endpoint health -w table",
            .run = ShowHealth},
           {.name = "status",
-           .summary = "Shows version, size, leader and Raft state of each endpoint",
-           .text = "Columns of the simple format: endpoint, ID, version, storage version, db size, "
-                   "in use, percentage not in use,\nquota, is leader, is learner, raft term, raft "
-                   "index, raft applied index, errors, downgrade\ntarget version, downgrade "
-                   "enabled. `kvctl status` is shorter and shows member names.\n\n"
-                   "Examples:\n"
-                   "  kvctl endpoint status --cluster -w table",
+           .summary = "Show the version, size, leader and Raft state of each endpoint",
+           .text =
+               "The simple format has these columns: endpoint, ID, version, storage version, db\n"
+               "size, in use, percentage not in use, quota, is leader, is learner, raft term,\n"
+               "raft index, raft applied index, errors, downgrade target version, downgrade\n"
+               "enabled. For a shorter view with member names, use `kvctl status`.\n\n"
+               "Examples:\n"
+               "  kvctl endpoint status --cluster -w table",
            .run = ShowEndpointStatus},
           {.name = "hashkv",
-           .summary = "Shows a hash of all keys of each endpoint",
+           .summary = "Show a hash of each endpoint's key-value data",
            .text = "Members with the same data have the same hash at the same revision.\n\n"
                    "Examples:\n"
                    "  kvctl endpoint hashkv --cluster\n"

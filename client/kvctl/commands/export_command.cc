@@ -51,15 +51,14 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
   while (!request.key().empty() && saved < limit) {
     const auto page = session.Call(kSalvage, request);
     if (absl::IsUnimplemented(page.status)) {
-      return Fail(kError, "the member is too old for --skip-unreadable; upgrade its kvd");
+      return Fail(kError, "the member is too old for --skip-unreadable; upgrade it first");
     }
     if (!page.ok()) return Fail(page);
     for (int i = 0; i < page.response.kvs_size() && saved < limit; ++i, ++saved) {
       Print(FormatLine(page.response.kvs(i)));
     }
     if (std::ferror(stdout) != 0) return kInputOutput;
-    for (const auto& key : page.response.unreadable_keys())
-      Warn("skipped the key " + GoQuoted(key));
+    for (const auto& key : page.response.unreadable_keys()) Warn("skipped key " + GoQuoted(key));
     skipped_keys += page.response.unreadable_keys_size();
     for (const auto& next : page.response.gaps()) {
       // An empty end means that the gap is unbounded, so it already covers all later gaps.
@@ -80,9 +79,10 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
 }
 
 struct ExportArguments : RangeArguments, ConsistencyArguments {
-  int64_t limit = Bind(&limit, "limit", "maximum number of pairs (0: no limit)");
-  bool skip_unreadable = Bind(&skip_unreadable, "skip-unreadable",
-                              "save what a damaged member can read; implies --consistency=s");
+  int64_t limit = Bind(&limit, "limit", "maximum number of keys (0: no limit)");
+  bool skip_unreadable =
+      Bind(&skip_unreadable, "skip-unreadable",
+           "skip keys that a corrupt member cannot read; implies --consistency=s");
   int64_t rev = Bind(&rev, "rev", "read at this revision (0: latest)");
 };
 
@@ -134,14 +134,14 @@ Outcome RunExport(const ExportArguments& arguments) {
 
 Command ExportCommand() {
   return {.name = "export",
-          .summary = "Exports key-value pairs as JSON lines",
+          .summary = "Export key-value pairs as JSON lines",
           .arguments = "[key] [range_end]",
           .text =
-              "Prints one JSON object per line, in key order, with keys and values in base64. All "
-              "pairs are read at\nthe same revision. Without a key, exports everything. `kvctl "
-              "import` reads this format.\n\n"
-              "With --skip-unreadable, it names each skipped key or range on standard error. The "
-              "exit code is\nthen 7.\n\n"
+              "Prints one JSON object per line, in key order, with keys and values in base64.\n"
+              "All keys are read at the same revision. If you don't specify a key, the whole\n"
+              "store is exported. Use `kvctl import` to load the output.\n\n"
+              "With --skip-unreadable, skipped keys and ranges are listed on standard error,\n"
+              "and the exit code is 7 if there were any.\n\n"
               "Examples:\n"
               "  kvctl export > backup.jsonl\n"
               "  kvctl export /debian/ --prefix | gzip > debian.jsonl.gz\n"

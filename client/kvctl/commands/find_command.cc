@@ -57,17 +57,16 @@ absl::StatusOr<int64_t> SizeFrom(const std::optional<std::string>& text, std::st
                                  int64_t fallback) {
   if (!text) return fallback;
   if (const auto bytes = ParseBytes(*text)) return *bytes;
-  return InvalidArgument("--{}={} is not a size; write a whole number, such as 500, 10k or 1M",
+  return InvalidArgument("--{}={} is not a valid size; use a whole number, such as 500, 10k or 1M",
                          flag, *text);
 }
 
 struct FindArguments : FilterArguments {
   std::optional<std::string> min_size =
-      Bind(&min_size, "min-size", "minimum size of the value, such as 500, 10k or 1M");
-  std::optional<std::string> max_size = Bind(&max_size, "max-size", "maximum size of the value");
+      Bind(&min_size, "min-size", "minimum value size in bytes, such as 500, 10k or 1M");
+  std::optional<std::string> max_size = Bind(&max_size, "max-size", "maximum value size in bytes");
   std::optional<std::string> lease =
-      Bind(&lease, "lease", "only keys with this lease (hexadecimal), with any, or with none", "",
-           0, "any,none");
+      Bind(&lease, "lease", "filter by lease: a hexadecimal ID, any or none", "", 0, "any,none");
   bool long_format = Bind(&long_format, "long", "also print revision, size and lease", "", 'l');
 };
 
@@ -75,7 +74,8 @@ absl::StatusOr<KeyFilter> FilterFrom(const FindArguments& arguments) {
   const std::vector<std::string>& rest = arguments.rest;
   if (rest.size() > 2) {
     return InvalidArgument(
-        "find takes a prefix and a pattern; put the pattern in quotes, or the shell expands it");
+        "find takes a prefix and a pattern; quote the pattern so that the shell does not expand "
+        "it");
   }
   KeyFilter filter;
   if (!rest.empty()) filter.prefix = rest[0];
@@ -101,7 +101,7 @@ absl::StatusOr<KeyFilter> FilterFrom(const FindArguments& arguments) {
   } else if (arguments.lease) {
     filter.lease = ParseNumber<int64_t>(lease, 16);
     if (!filter.lease)
-      return InvalidArgument("--lease must be the ID of a lease in hexadecimal, any or none");
+      return InvalidArgument("--lease must be a hexadecimal lease ID, any or none");
   }
   return filter;
 }
@@ -166,13 +166,14 @@ Outcome FindKeys(const FindArguments& arguments) {
 
 Command FindCommand() {
   return {.name = "find",
-          .summary = "Finds keys by pattern, size, revision or lease",
+          .summary = "Find keys by pattern, size, revision or lease",
           .arguments = "[prefix] [pattern]",
           .text =
-              "Reads all keys with the prefix at one revision, and prints those that pass. The\n"
-              "pattern must match the whole key, or its part after the prefix: * is any text,\n"
-              "also with slashes, ? is one byte, and [a-c] is one of these bytes. A single\n"
-              "argument that contains *, ? or [ is a pattern.\n\n"
+              "Scans the keys under the prefix at a single revision, and prints those that\n"
+              "match. The pattern must match either the whole key or the part after the prefix:\n"
+              "* matches any text (including slashes), ? matches one byte, and [a-c] matches\n"
+              "one byte in that range. If the only argument contains *, ? or [, it is treated\n"
+              "as a pattern.\n\n"
               "Examples:\n"
               "  kvctl find /registry/ '*widget-7'\n"
               "  kvctl find '*.json'\n"

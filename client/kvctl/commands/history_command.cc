@@ -32,7 +32,7 @@ constexpr absl::Duration kProgressRequestInterval = absl::Milliseconds(250);
 constexpr absl::Duration kHistoryTimeout = absl::Minutes(1);
 
 struct HistoryArguments : Arguments {
-  int64_t limit = Bind(&limit, "limit", "print only the newest versions (0: all)");
+  int64_t limit = Bind(&limit, "limit", "print only this many of the latest versions (0: all)");
 };
 
 // Prints versions of a key, the oldest first. A deletion has the version number 0.
@@ -89,7 +89,7 @@ class HistoryPrinter {
     const bool fits = has_predecessor ? ChangeFitsInLine(previous_->value(), now.value())
                                       : FitsInLine(now.value());
     std::string change = differs ? "changed" : "same value";
-    if (!has_predecessor) change = now.version() == 1 ? "created" : "oldest version left";
+    if (!has_predecessor) change = now.version() == 1 ? "created" : "oldest retained";
     if (fits && differs)
       change = fmt::format("{} -> {}", GoQuoted(previous_->value()), GoQuoted(now.value()));
     if (fits && !has_predecessor) change += ": " + GoQuoted(now.value());
@@ -125,8 +125,7 @@ void WarnOfEarlyProgress(const Session& session) {
     return version.starts_with(series) && ParseNumber<int>(version.substr(series.size())) < patch;
   };
   if (is_before("3.4.", 31) || is_before("3.5.", 13)) {
-    Warn(fmt::format("etcd {} cannot tell whether the history of a deleted key is complete",
-                     version));
+    Warn(fmt::format("with etcd {}, the history of a deleted key may be incomplete", version));
   }
 }
 
@@ -160,7 +159,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
     if (!response) break;
     if (response->compact_revision() > 0) {
       return absl::UnknownError(
-          "a compaction has removed versions meanwhile; run the command again");
+          "the history was compacted while it was being read; run the command again");
     }
     if (response->canceled()) break;
     // A response without events is a progress notification: all events up to its revision have been
@@ -176,7 +175,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
   }
   if (silent_periods.load() * kProgressRequestInterval > timeout) {
     return UnknownError(
-        "the history is incomplete: nothing arrived for {}; a longer --command-timeout may help",
+        "the history is incomplete: no response for {}; try a longer --command-timeout",
         GoDuration(timeout));
   }
   return absl::UnknownError("the history is incomplete: " + Text(watcher.status()));
@@ -196,8 +195,7 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::RangeResponse first, ReadKeyAt(session, key, *oldest));
   if (*compacted) {
     PrintResult(arguments,
-                fmt::format("(Compaction has removed the history before revision {}.)\n", *oldest),
-                {});
+                fmt::format("(The history before revision {} has been compacted.)\n", *oldest), {});
   }
   HistoryPrinter history(arguments);
   if (!first.kvs().empty()) history.Add(first.kvs(0));
@@ -213,12 +211,12 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
 
 Command HistoryCommand() {
   return {.name = "history",
-          .summary = "Shows the old versions of a key, and what changed",
+          .summary = "Show a key's previous versions and what changed",
           .arguments = "<key>",
           .text =
-              "Prints each version that compaction has left, the oldest first. It also works for\n"
-              "a deleted key. `kvctl get KEY --rev N` prints the whole value of a revision, and\n"
-              "`kvctl revert KEY --rev N` brings it back.\n\n"
+              "Prints every version that hasn't been compacted, oldest first, even if the key\n"
+              "has been deleted. Use `kvctl get KEY --rev N` to print a version in full, and\n"
+              "`kvctl revert KEY --rev N` to restore it.\n\n"
               "Examples:\n"
               "  kvctl history greeting\n"
               "  kvctl history /registry/pods/default/web --limit 10",

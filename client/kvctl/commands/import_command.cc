@@ -103,10 +103,9 @@ class Import {
     }
     last_progress_ = Clock::now();
     if (reread.progress() == start_) return kOk;
-    return Fail(kInvalidInput,
-                fmt::format("{} records an import of {} lines, but {} has other lines; remove the "
-                            "progress file to import from the first line",
-                            options_.progress_path, start_.line, options_.file));
+    return Fail(kInvalidInput, fmt::format("{} records an import of {} lines, but {} has changed "
+                                           "since; remove the progress file to start over",
+                                           options_.progress_path, start_.line, options_.file));
   }
 
   bool Stopped() const { return code_ != kOk || Interrupted(); }
@@ -156,8 +155,8 @@ class Import {
     if (Stopped()) return;
     if (const auto earlier = unknown_outcome_lines_.extract(std::hash<std::string>()(put->key))) {
       Warn(
-          fmt::format("line {} has the key {} of line {}, whose first put got no answer and may "
-                      "still arrive; check that key when all members answer again",
+          fmt::format("line {} repeats the key {} from line {}, whose first put got no response "
+                      "and may still be applied; check the key once all members are reachable",
                       put->line, GoQuoted(put->key), earlier.mapped()));
     }
     if (unacknowledged_keys_.empty())
@@ -277,7 +276,7 @@ class Import {
   int Conclude(std::unique_lock<std::mutex>& lock) {
     if (pairs_with_lease_ > 0) {
       Warn(
-          fmt::format("{} pairs have a lease; leases are not imported, so these keys do not expire",
+          fmt::format("{} keys had a lease; leases are not imported, so these keys will not expire",
                       pairs_with_lease_));
     }
     if (Interrupted()) Stop(kNotHealthy, "interrupted");
@@ -290,12 +289,12 @@ class Import {
     Save(lock);
     const uint64_t line = lines_.progress().line;
     if (line > 0) {
-      text += fmt::format(". Lines 1 to {} of {} are imported", line, options_.file);
+      text += fmt::format(". Lines 1 to {} of {} were imported", line, options_.file);
     } else if (imported_ + repeated_ + calls_in_flight_ + retries_.size() == 0) {
       // No put has succeeded, is in flight, or has needed a retry.
       text += "; nothing was imported";
     } else {
-      text += "; the first line is not known to be imported, but later ones may be";
+      text += "; the first line was not acknowledged, but some lines may have been imported";
     }
     if (line > 0 && !options_.progress_path.empty()) {
       text += fmt::format("; run the same command again to continue from line {}", saved_line_ + 1);
@@ -314,8 +313,8 @@ class Import {
       return;
     }
     std::string skipped =
-        start_.line == 0 ? "" : fmt::format("; lines 1 to {} were imported before", start_.line);
-    std::string repeated = repeated_ == 0 ? "" : fmt::format("; {} puts sent again", repeated_);
+        start_.line == 0 ? "" : fmt::format("; lines 1 to {} were already imported", start_.line);
+    std::string repeated = repeated_ == 0 ? "" : fmt::format("; {} puts retried", repeated_);
     Print(fmt::format("imported {} keys in {:.1f} s, {:.0f} per second{}{}\n", imported_, seconds,
                       rate, repeated, skipped));
   }
@@ -376,8 +375,8 @@ absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const Imp
   if (!found) return fresh;
   if (found->cluster_id != fresh.cluster_id) {
     return InvalidArgument(
-        "{} records an import into cluster {:x}, but this is cluster {:x}; "
-        "remove the progress file to import from the first line",
+        "{} records an import into cluster {:x}, but this is cluster {:x}; remove the progress "
+        "file to start over",
         options.progress_path, found->cluster_id, fresh.cluster_id);
   }
   return *found;
@@ -427,30 +426,31 @@ Outcome RunImport(const ImportArguments& arguments) {
 }  // namespace
 
 Command ImportCommand() {
-  return {.name = "import",
-          .summary = "Imports key-value pairs from a file",
-          .arguments = "<file>",
-          .text =
-              "The file contains one JSON object per line, as `kvctl export` prints them: key and "
-              "value in base64.\nOther fields are ignored; leases are not imported. `-` reads "
-              "standard input.\n\n"
-              "The file <file>.progress records how far the import has come. If the import stops "
-              "early, the same\ncommand continues where it stopped. The progress file is removed "
-              "at the end. An import from\nstandard input cannot be resumed.\n\n"
-              "The import continues when the leader changes or an endpoint fails. It repeats a put "
-              "whose outcome is\nunknown, so the version of a new key may be greater than 1. If a "
-              "key occurs more than once, the last\nline wins; kvctl warns if the put of an "
-              "earlier line may still arrive.\n\n"
-              "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if "
-              "interrupted, 6 if the\nfile cannot be read.\n\n"
-              "Examples:\n"
-              "  kvctl import pairs.jsonl\n"
-              "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
-              "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-          .run = WithUsageCheck(RunImport),
-          .removed_flags = {{"--inflight",
-                             "leave it out; to slow an import down, use `kvctl quota set PREFIX "
-                             "--writes-per-second N`"}}};
+  return {
+      .name = "import",
+      .summary = "Import key-value pairs from a file",
+      .arguments = "<file>",
+      .text =
+          "The file must be in the format of `kvctl export`: one JSON object per line, with\n"
+          "the key and value in base64. Other fields are ignored, and leases are not\n"
+          "imported. Use `-` to read standard input.\n\n"
+          "Progress is saved in <file>.progress until the import completes, so you can\n"
+          "resume an interrupted import by running the same command again. An import from\n"
+          "standard input cannot be resumed.\n\n"
+          "The import survives leader changes and endpoint failures. It retries puts whose\n"
+          "outcome is unknown, so a new key's version may be greater than 1. If a key\n"
+          "appears more than once, the last line wins, and kvctl warns you if an earlier\n"
+          "put of that key might still be applied.\n\n"
+          "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if\n"
+          "interrupted, 6 if the file cannot be read.\n\n"
+          "Examples:\n"
+          "  kvctl import pairs.jsonl\n"
+          "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
+          "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
+      .run = WithUsageCheck(RunImport),
+      .removed_flags = {
+          {"--inflight",
+           "omit it; to throttle an import, use `kvctl quota set PREFIX --writes-per-second N`"}}};
 }
 
 }  // namespace kv::kvctl

@@ -18,12 +18,13 @@ namespace kv::kvctl {
 namespace {
 
 constexpr std::string_view kEtcdctlGetText =
-    "With [range_end], prints all keys from <key> (included) to [range_end] (excluded).";
+    "With [range_end], prints all keys from <key> (inclusive) to [range_end] (exclusive).";
 constexpr std::string_view kGetText =
-    "For a single key, prints exactly its value, and adds a newline only on a terminal. If the\n"
-    "key doesn't exist, the exit code is 8.\n\n"
-    "With --prefix, --from-key or [range_end], prints each key and its value on separate lines.\n"
-    "The range includes <key> and excludes [range_end]. An empty range is not an error.\n\n"
+    "For a single key, prints the value exactly as stored, adding a newline only on a\n"
+    "terminal. The exit code is 8 if the key doesn't exist.\n\n"
+    "With --prefix, --from-key or [range_end], prints each key and its value on\n"
+    "separate lines. The range includes <key> and excludes [range_end]. An empty\n"
+    "range is not an error.\n\n"
     "Examples:\n"
     "  kvctl get greeting\n"
     "  kvctl get logo > logo.png\n"
@@ -52,7 +53,7 @@ void SuggestDecode(const pb::RangeResponse& response, const Style& style) {
   if (std::ranges::any_of(response.kvs(), [](const auto& pair) {
         return EscapeForTerminal(pair.value()) != pair.value();
       })) {
-    Print("(Control characters are shown as \\xNN. --decode makes values readable.)\n");
+    Print("(Control characters are shown as \\xNN. Use --decode to make values readable.)\n");
   }
 }
 
@@ -187,7 +188,7 @@ Outcome CompactHistory(const CompactionArguments& arguments) {
   const std::string& text = arguments.rest[0];
   const auto revision = ParseNumber<int64_t>(text);
   if (!revision) {
-    return Fail(kError, fmt::format("bad revision \"{}\"; write a whole number", text));
+    return Fail(kError, fmt::format("bad revision \"{}\"; expected an integer", text));
   }
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.ConfirmForCluster(
@@ -208,13 +209,13 @@ std::vector<Command> KvCommands() {
   return {
       PutCommand(),
       {.name = "get",
-       .summary = "Prints the value of a key, or a range of keys with their values",
+       .summary = "Get the value of a key, or a range of keys and their values",
        .arguments = "<key> [range_end]",
        .text = CalledAsEtcd() ? kEtcdctlGetText : kGetText,
        .run = GetKeys},
       DeleteCommand(),
       {.name = "ttl",
-       .summary = "Prints the seconds until a key expires",
+       .summary = "Show the number of seconds until a key expires",
        .arguments = "<key>",
        .text =
            "Prints `never` if the key has neither a TTL nor a lease. If the key doesn't exist,\n"
@@ -223,10 +224,11 @@ std::vector<Command> KvCommands() {
            "  kvctl ttl session/ann",
        .run = WithUsageCheck(ShowKeyTtl)},
       {.name = "compaction",
-       .summary = "Discards old versions of keys up to a revision",
+       .summary = "Discard the history before a revision",
        .arguments = "<revision>",
-       .text = "Afterwards, reads at older revisions fail. The latest version of each key stays.\n"
-               "That cannot be undone, so on a terminal it needs a yes (or --yes).\n\n"
+       .text = "Reads at older revisions will fail, but the latest version of each key is kept.\n"
+               "Compaction cannot be undone, so in an interactive terminal kvctl asks for\n"
+               "confirmation (skip this with --yes).\n\n"
                "Examples:\n"
                "  kvctl compaction 1000\n"
                "  kvctl compaction 1000 --physical",

@@ -22,10 +22,10 @@ void WarnOfLeasesWithoutOwner(const Session& session) {
   const OwnersPage all = session.Call(kLeaseOwners, {}).response;
   for (const OwnersPage::Owner& owner : all.owners()) {
     if (!owner.name().empty()) continue;
-    Warn(fmt::format(
-        "--owner skips the leases without an owner ({} now); they were granted without a login, "
-        "by etcd, or before machine version 2",
-        owner.leases()));
+    Warn(
+        fmt::format("--owner skips leases that have no owner (currently {}); they were granted "
+                    "without authentication, by etcd, or before cluster version 2",
+                    owner.leases()));
   }
 }
 
@@ -45,8 +45,8 @@ absl::StatusOr<pb::ResponseHeader> VisitOwners(
   while (true) {
     const auto page = session.Call(kLeaseOwners, request);
     if (absl::IsUnimplemented(page.status)) {
-      return absl::UnimplementedError(page.endpoint +
-                                      " records no lease owners; this command needs a kvd server");
+      return absl::UnimplementedError(
+          page.endpoint + " does not track lease owners; this command requires a kvd server");
     }
     RETURN_IF_ERROR(StatusOf(page));
     RETURN_IF_ERROR(visit(page.response));
@@ -78,11 +78,12 @@ absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t&
 }
 
 struct LeaseRevokeArguments : Arguments {
-  std::string owner = Bind(&owner, "owner", "revoke all leases of this user (needs root)");
+  std::string owner = Bind(&owner, "owner", "revoke all leases owned by this user (requires root)");
 };
 
 Outcome RevokeLeasesOfOwner(const LeaseRevokeArguments& arguments) {
-  if (!arguments.rest.empty()) return InvalidArgument("give either a lease ID or --owner");
+  if (!arguments.rest.empty())
+    return InvalidArgument("specify either a lease ID or --owner, not both");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const std::string name = PrintableName(arguments.owner);
   RETURN_IF_ERROR(session.Confirm("Revoke all leases of user " + name + ", and delete their keys"));
@@ -114,7 +115,7 @@ absl::StatusOr<int64_t> LeaseIdFrom(const Arguments& arguments) {
     return InvalidArgument("{} command needs a lease ID as argument", arguments.path);
   }
   if (auto id = ParseNumber<int64_t>(arguments.rest[0], 16)) return *id;
-  return InvalidArgument("bad lease ID \"{}\"; write it in hexadecimal", arguments.rest[0]);
+  return InvalidArgument("bad lease ID \"{}\"; expected a hexadecimal number", arguments.rest[0]);
 }
 
 Outcome GrantLease(const Arguments& arguments) {
@@ -135,7 +136,7 @@ Outcome RevokeLease(const LeaseRevokeArguments& arguments) {
 }
 
 struct TimeToLiveArguments : Arguments {
-  bool keys = Bind(&keys, "keys", "print the keys of the lease as well");
+  bool keys = Bind(&keys, "keys", "also list the keys attached to the lease");
 };
 
 Outcome ShowTimeToLive(const TimeToLiveArguments& arguments) {
@@ -150,7 +151,7 @@ Outcome ShowTimeToLive(const TimeToLiveArguments& arguments) {
 }
 
 struct LeaseListArguments : Arguments {
-  std::string owner = Bind(&owner, "owner", "list the leases of this user (needs root)");
+  std::string owner = Bind(&owner, "owner", "list the leases owned by this user (requires root)");
 };
 
 Outcome ListLeases(const LeaseListArguments& arguments) {
@@ -188,7 +189,7 @@ int RenewUntilGone(const Session& session, int64_t id) {
 }
 
 struct KeepAliveArguments : Arguments {
-  bool once = Bind(&once, "once", "renew it once and exit");
+  bool once = Bind(&once, "once", "renew the lease once and exit");
 };
 
 Outcome KeepLeaseAlive(const KeepAliveArguments& arguments) {
@@ -208,40 +209,39 @@ Outcome KeepLeaseAlive(const KeepAliveArguments& arguments) {
 }  // namespace
 
 Command LeaseCommand() {
-  return {.name = "lease",
-          .summary = "Manages leases: keys with a time to live (TTL)",
-          .text = "A key that is put with --lease is deleted when its lease expires or is revoked.",
-          .children = {
-              {.name = "grant",
-               .summary = "Creates a lease and prints its ID",
-               .arguments = "<ttl>",
-               .text = "The TTL is in seconds.\n\nExamples:\n  kvctl lease grant 60",
-               .run = WithUsageCheck(GrantLease)},
-              {.name = "revoke",
-               .summary = "Revokes a lease and deletes its keys",
-               .arguments = "<leaseID>",
-               .text = "Examples:\n  kvctl lease revoke 694d6ee9ac06945d\n  kvctl lease revoke "
-                       "--owner shop",
-               .run = RevokeLease},
-              {.name = "timetolive",
-               .summary = "Prints the remaining time of a lease",
-               .arguments = "<leaseID>",
-               .text = "Examples:\n  kvctl lease timetolive 694d6ee9ac06945d --keys",
-               .run = ShowTimeToLive},
-              {.name = "list",
-               .summary = "Lists the IDs of your leases; for root, of all leases",
-               .run = ListLeases},
-              {.name = "owners",
-               .summary = "Counts the leases of each user (needs root)",
-               .run = WithUsageCheck(ListLeaseOwners)},
-              {.name = "keep-alive",
-               .summary = "Renews a lease until it expires or is revoked",
-               .arguments = "<leaseID>",
-               .text = "Examples:\n"
-                       "  kvctl lease keep-alive 694d6ee9ac06945d\n"
-                       "  kvctl lease keep-alive --once 694d6ee9ac06945d",
-               .run = KeepLeaseAlive},
-          }};
+  return {
+      .name = "lease",
+      .summary = "Manage leases, which give keys a time to live (TTL)",
+      .text = "A key written with --lease is deleted when the lease expires or is revoked.",
+      .children = {
+          {.name = "grant",
+           .summary = "Create a lease and print its ID",
+           .arguments = "<ttl>",
+           .text = "The TTL is in seconds.\n\nExamples:\n  kvctl lease grant 60",
+           .run = WithUsageCheck(GrantLease)},
+          {.name = "revoke",
+           .summary = "Revoke a lease and delete its keys",
+           .arguments = "<leaseID>",
+           .text = "Examples:\n  kvctl lease revoke 694d6ee9ac06945d\n  kvctl lease revoke "
+                   "--owner shop",
+           .run = RevokeLease},
+          {.name = "timetolive",
+           .summary = "Show a lease's remaining TTL",
+           .arguments = "<leaseID>",
+           .text = "Examples:\n  kvctl lease timetolive 694d6ee9ac06945d --keys",
+           .run = ShowTimeToLive},
+          {.name = "list", .summary = "List your leases (all leases for root)", .run = ListLeases},
+          {.name = "owners",
+           .summary = "Count leases by owner (requires root)",
+           .run = WithUsageCheck(ListLeaseOwners)},
+          {.name = "keep-alive",
+           .summary = "Renew a lease until it expires or is revoked",
+           .arguments = "<leaseID>",
+           .text = "Examples:\n"
+                   "  kvctl lease keep-alive 694d6ee9ac06945d\n"
+                   "  kvctl lease keep-alive --once 694d6ee9ac06945d",
+           .run = KeepLeaseAlive},
+      }};
 }
 
 }  // namespace kv::kvctl

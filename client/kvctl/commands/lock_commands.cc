@@ -56,8 +56,8 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
   const std::string key = PrintableName(lock.key());
   std::jthread loss_monitor([&](const std::stop_token& stop) {
     if (!lock.AwaitLoss(absl::InfiniteDuration(), stop)) return;
-    Warn(fmt::format("the lock {} is lost, or its lease cannot be renewed; the program still runs",
-                     key));
+    Warn(fmt::format(
+        "the lock {} was lost, or its lease cannot be renewed; the program is still running", key));
   });
   const ProgramResult end = RunProgram(
       program, {"ETCD_LOCK_KEY=" + lock.key(), fmt::format("ETCD_LOCK_REV={}", revision)});
@@ -66,12 +66,13 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
   const absl::Status own = ReadOwnKey(store, lock).status();
   int code = ExitCodeOf(lock.Release());
   if (absl::IsAborted(own)) {
-    code = Fail(kError, fmt::format("the lock {} was lost while the program ran; check whether "
-                                    "another holder worked at the same time",
+    code = Fail(kError, fmt::format("the lock {} was lost while the program was running; check "
+                                    "whether another holder ran concurrently",
                                     key));
   } else if (!own.ok()) {
-    code = Fail(kError, fmt::format("the lock {} may have been lost while the program ran: {}", key,
-                                    Text(own)));
+    code =
+        Fail(kError, fmt::format("the lock {} may have been lost while the program was running: {}",
+                                 key, Text(own)));
   }
   if (end.status.ok()) return code;
   // Print the program's failure, but exit with the program's own code.
@@ -114,7 +115,7 @@ std::string OwnerOfLease(const Session& session, const mvccpb::KeyValue& key) {
 
 Outcome ShowHolder(const Arguments& arguments) {
   if (arguments.rest.size() != 1)
-    return InvalidArgument("lock --holder takes only the name of the lock");
+    return InvalidArgument("lock --holder accepts only the lock name");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const auto found = session.Call(client::kRange, client::LockHolderRequest(arguments.rest[0]));
   if (!found.ok()) return Fail(found);
@@ -152,7 +153,8 @@ Outcome ShowHolder(const Arguments& arguments) {
 struct LockArguments : Arguments {
   int64_t ttl =
       Bind(&ttl, "ttl", "seconds until the lock is released if its holder is killed", "10");
-  bool holder = Bind(&holder, "holder", "only show who holds the lock, and how many wait for it");
+  bool holder =
+      Bind(&holder, "holder", "show the current holder and the number of waiters, then exit");
 };
 
 Outcome HoldLock(const LockArguments& arguments) {
@@ -201,24 +203,27 @@ Outcome Elect(const ElectArguments& arguments) {
 std::vector<Command> LockCommands() {
   return {
       {.name = "lock",
-       .summary = "Acquires a lock and holds it, or shows who holds it",
+       .summary = "Acquire a lock, or show who holds it",
        .arguments = "<name> [program arguments...]",
-       .text =
-           "Waits for the lock, prints its key and holds the lock until SIGINT or SIGTERM.\n\n"
-           "With a program, runs it while holding the lock and exits with its exit code. Its "
-           "environment\ncontains ETCD_LOCK_KEY and ETCD_LOCK_REV. If the lock is lost meanwhile, "
-           "kvctl warns and lets\nthe program finish. The exit code is then never 0.\n\nExamples:\n"
-           "  kvctl lock deploy\n"
-           "  kvctl lock deploy --holder\n"
-           "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
+       .text = "Waits for the lock, prints its key and holds it until SIGINT or SIGTERM.\n\n"
+               "If you specify a program, kvctl runs it while holding the lock, with\n"
+               "ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and exits with the program's\n"
+               "exit code. If the lock is lost, kvctl prints a warning, lets the program finish,\n"
+               "and exits with a nonzero code.\n\n"
+               "Examples:\n"
+               "  kvctl lock deploy\n"
+               "  kvctl lock deploy --holder\n"
+               "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
        .run = HoldLock},
       {.name = "elect",
-       .summary = "Campaigns for leadership, or observes the current leader",
+       .summary = "Campaign in a leader election, or observe it",
        .arguments = "<name> [proposal]",
-       .text = "Waits until it wins the election, prints the leader's key and stays leader until "
-               "SIGINT or SIGTERM.\nOther programs see <proposal> as the value of the leader. With "
-               "--listen, prints the current leader\nand every change.\n\nExamples:\n  kvctl elect "
-               "scheduler host-1\n  kvctl elect -l scheduler",
+       .text = "Waits to win the election, prints the leader key and remains the leader until\n"
+               "SIGINT or SIGTERM. Other clients see <proposal> as the leader's value. With\n"
+               "--listen, prints the current leader and every leader change.\n\n"
+               "Examples:\n"
+               "  kvctl elect scheduler host-1\n"
+               "  kvctl elect -l scheduler",
        .run = Elect}};
 }
 

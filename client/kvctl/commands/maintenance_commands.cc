@@ -45,22 +45,23 @@ void ExplainSpace(const Session& session, const std::string& endpoint) {
   if (!answer.ok()) return;
   const pb::StatusResponse& status = answer.response;
   const auto size = [](int64_t bytes) { return HumanBytes(static_cast<uint64_t>(bytes)); };
-  Print(fmt::format(
-      "\nkvd frees space by itself, so it needs no defragmentation.\n"
-      "Deleted values may stay on the disks until you run `kvctl erase`.\n"
-      "In use: {1}{2}, for keys, values and their old versions.\n"
-      "To get out of NOSPACE, delete keys. This shows what is large:\n"
-      "  {0} tree --sizes --depth 2\n"
-      "Then discard the old versions. That cannot be undone. The newest revision is {3}.\n"
-      "  {0} compaction REVISION --physical\n"
-      "If --quota-backend-bytes has raised the alarm, finish with `alarm disarm`.\n",
-      session.command_line(), size(status.dbsizeinuse()),
-      status.dbsizequota() > 0 ? " of " + size(status.dbsizequota()) : "",
-      status.header().revision()));
+  Print(
+      fmt::format("\n"
+                  "kvd reclaims space automatically, so it needs no defragmentation.\n"
+                  "Deleted values may remain on disk until you run `kvctl erase`.\n"
+                  "In use: {1}{2}, for keys, values and their old versions.\n"
+                  "To recover from NOSPACE, delete keys. To find the largest prefixes, run:\n"
+                  "  {0} tree --sizes --depth 2\n"
+                  "Then compact the history, which cannot be undone. The latest revision is {3}.\n"
+                  "  {0} compaction REVISION --physical\n"
+                  "If --quota-backend-bytes triggered the alarm, finish with `alarm disarm`.\n",
+                  session.command_line(), size(status.dbsizeinuse()),
+                  status.dbsizequota() > 0 ? " of " + size(status.dbsizequota()) : "",
+                  status.header().revision()));
 }
 
 struct DefragArguments : Arguments {
-  bool cluster = Bind(&cluster, "cluster", "use all endpoints of the member list");
+  bool cluster = Bind(&cluster, "cluster", "use the endpoints of all cluster members");
 };
 
 Outcome Defragment(const DefragArguments& arguments) {
@@ -109,8 +110,8 @@ absl::StatusOr<std::vector<MemberSurvey>> ConnectToAllMembers(const Session& ses
     }
     if (line.connection == nullptr) {
       return FailedPrecondition(
-          "nothing was erased, because member {} cannot be reached; start it, or add its "
-          "address to --endpoints. If it is lost, \"kvctl status\" says how to replace it",
+          "nothing was erased, because member {} cannot be reached; start it, or add its address "
+          "to --endpoints. If it is permanently lost, see \"kvctl status\" for how to replace it",
           member.name().empty() ? fmt::format("{:x}", member.id()) : member.name());
     }
     members.insert(member.id() == cluster.leader ? members.begin() : members.end(),
@@ -126,13 +127,13 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
   kvd::v1::EraseResponse last;
   absl::Time waiting_since = absl::Now();
   const auto show = [&](kvd::v1::EraseResponse step) {
-    if (step.member_id() != member.id) return Unavailable("another member has answered");
+    if (step.member_id() != member.id) return Unavailable("a different member responded");
     if (step.awaited() != last.awaited()) waiting_since = absl::Now();
     last = std::move(step);
     if (last.bytes_left() > 0)
-      line.Show(fmt::format("{} rewrites {}", member.name, HumanBytes(last.bytes_left())));
+      line.Show(fmt::format("{} is rewriting {}", member.name, HumanBytes(last.bytes_left())));
     if (last.awaited().empty()) return absl::OkStatus();
-    const std::string waits = fmt::format("{} waits for {}", member.name, last.awaited());
+    const std::string waits = fmt::format("{} is waiting for {}", member.name, last.awaited());
     line.Show(waits);
     // If there is no progress line to show a long wait, print one warning about it instead.
     if (!line.visible() && absl::Now() > waiting_since + kWaitWarningDelay) {
@@ -144,16 +145,16 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
   const auto end = member.connection->StreamAndWait(client::kErase, {}, {.timeout = timeout}, show);
   if (end.ok()) return last;
   if (absl::IsUnimplemented(end.status))
-    return FailedPrecondition("{} cannot erase values; this command needs a kvd server",
+    return FailedPrecondition("{} cannot erase values; this command requires a kvd server",
                               member.name);
   const bool waited = absl::IsDeadlineExceeded(end.status) && !last.awaited().empty();
   return FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
-                            waited ? "it still waits for " + last.awaited() : Text(end.status));
+                            waited ? "still waiting for " + last.awaited() : Text(end.status));
 }
 
 Outcome EraseValues(const Arguments& arguments) {
   if (!arguments.rest.empty())
-    return InvalidArgument("erase takes no argument; it erases all values that are compacted");
+    return InvalidArgument("erase accepts no arguments; it erases all compacted values");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const std::vector<MemberSurvey> members, ConnectToAllMembers(session));
   // The time depends on the size of the store, so there is no default timeout.
@@ -161,7 +162,7 @@ Outcome EraseValues(const Arguments& arguments) {
   for (const MemberSurvey& member : members) {
     ASSIGN_OR_RETURN(const kvd::v1::EraseResponse erased, EraseAt(member, timeout));
     if (erased.compacted_revision() == 0)
-      return FailedPrecondition("the history still has all values; run `kvctl compaction` first");
+      return FailedPrecondition("nothing has been compacted yet; run `kvctl compaction` first");
     PrintResult(arguments,
                 fmt::format("{} has erased the values that were deleted or replaced up to "
                             "revision {}.\n",
@@ -169,8 +170,8 @@ Outcome EraseValues(const Arguments& arguments) {
                 {{"member", member.name}, {"revision", erased.compacted_revision()}});
     RETURN_IF_ERROR(FlushOutput());
     for (const std::string& path : erased.set_aside()) {
-      Warn(
-          fmt::format("{} has set data aside in {}, which may still have them", member.name, path));
+      Warn(fmt::format("{} has set data aside in {}, which may still contain the erased values",
+                       member.name, path));
     }
   }
   return kOk;
@@ -243,7 +244,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   const auto cluster = chosen->CallAndWait(client::kClusterStatus, {}, call);
   for (const kvd::v1::MemberStatus& member : cluster.response.members()) {
     if (member.id() != target || member.yields_leadership().empty()) continue;
-    Warn(fmt::format("{} will hand the leadership over again, because {}", member.name(),
+    Warn(fmt::format("{} will transfer leadership again, because {}", member.name(),
                      member.yields_leadership()));
   }
   return kOk;
@@ -254,42 +255,40 @@ Outcome MoveLeader(const Arguments& arguments) {
 std::vector<Command> MaintenanceCommands() {
   return {
       {.name = "alarm",
-       .summary = "Lists or clears alarms: NOSPACE (quota exceeded), CORRUPT (members have "
-                  "different data)",
-       .children = {{.name = "disarm", .summary = "Clears all alarms", .run = DisarmAlarms},
-                    {.name = "list", .summary = "Lists all active alarms", .run = ListAlarms}}},
+       .summary = "List or clear alarms: NOSPACE (quota exceeded), CORRUPT (data mismatch)",
+       .children = {{.name = "disarm", .summary = "Clear all alarms", .run = DisarmAlarms},
+                    {.name = "list", .summary = "List all active alarms", .run = ListAlarms}}},
       {.name = "defrag",
        .summary = "No-op, for compatibility: kvd reclaims space automatically",
-       .text = "Scripts written for etcd keep working. Unlike in etcd, compacted values may stay\n"
-               "on the disk. `kvctl erase` removes them.",
+       .text = "This command exists so that scripts written for etcd keep working. Unlike in\n"
+               "etcd, compacted values may remain on disk; use `kvctl erase` to remove them.",
        .run = Defragment},
       {.name = "downgrade",
-       .summary = "Validates, enables or cancels a downgrade, for compatibility",
-       .text =
-           "kvd stores the downgrade and shows it in `endpoint status`. It has no other effect.",
-       .children = {{.name = "cancel", .summary = "Cancels the downgrade", .run = ChangeVersion},
+       .summary = "Validate, enable or cancel a downgrade (for etcd compatibility)",
+       .text = "kvd only records the downgrade and shows it in `endpoint status`.",
+       .children = {{.name = "cancel", .summary = "Cancel the downgrade", .run = ChangeVersion},
                     {.name = "enable",
-                     .summary = "Enables a downgrade to a version",
+                     .summary = "Enable a downgrade to a version",
                      .arguments = "<version>",
                      .run = ChangeVersion},
                     {.name = "validate",
-                     .summary = "Checks whether a downgrade to a version is allowed",
+                     .summary = "Check whether a downgrade to a version is allowed",
                      .arguments = "<version>",
                      .run = ChangeVersion}}},
       {.name = "erase",
-       .summary = "Removes compacted values from the disks of all members",
-       .text =
-           "One member after the other rewrites its files, and serves meanwhile. kvctl must reach\n"
-           "each of them. Existing backups keep the values.\n\n"
-           "Examples:\n"
-           "  kvctl compaction 1234\n"
-           "  kvctl erase",
+       .summary = "Remove compacted values from the disks of all members",
+       .text = "The members rewrite their files one at a time, and keep serving requests while\n"
+               "they do. kvctl must be able to reach every member. Existing backups still\n"
+               "contain the values.\n\n"
+               "Examples:\n"
+               "  kvctl compaction 1234\n"
+               "  kvctl erase",
        .run = EraseValues},
       {.name = "move-leader",
-       .summary = "Transfers leadership to another member",
+       .summary = "Transfer leadership to another member",
        .arguments = "<member>",
-       .text = "<member> is a name or an ID. With etcd, and under the name etcdctl,\n"
-               "--endpoints must include the current leader.\n\n"
+       .text = "<member> is a name or an ID. If the server is etcd, or if kvctl is invoked as\n"
+               "etcdctl, --endpoints must include the current leader.\n\n"
                "Examples:\n"
                "  kvctl move-leader m2\n"
                "  kvctl move-leader 8e9e05c52164694d",

@@ -18,8 +18,8 @@ Outcome ListMembers(const ConsistencyArguments& arguments) {
 }
 
 struct PeerUrlArguments : Arguments {
-  std::string peer_urls = Bind(&peer_urls, "peer-urls",
-                               "URLs where other members reach this member, separated by commas");
+  std::string peer_urls =
+      Bind(&peer_urls, "peer-urls", "comma-separated URLs at which peers reach the member");
 };
 
 absl::StatusOr<std::vector<std::string>> PeerUrls(const PeerUrlArguments& arguments) {
@@ -35,8 +35,9 @@ void WarnIfRollbackEnds(const Session& session, uint64_t id) {
   const auto& awaited = cluster.upgrade().waits_for();
   for (const kvd::v1::MemberStatus& member : cluster.members()) {
     if (member.id() != id || awaited.size() != 1 || awaited[0] != member.name()) continue;
-    Warn(fmt::format("the upgrade waits only for {}, so no rollback is possible after its removal",
-                     member.name()));
+    Warn(
+        fmt::format("the upgrade is waiting only for {}, so you cannot roll back after removing it",
+                    member.name()));
   }
 }
 
@@ -93,7 +94,7 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
 }
 
 struct MemberAddArguments : PeerUrlArguments {
-  bool learner = Bind(&learner, "learner", "add a learner: a member without a vote");
+  bool learner = Bind(&learner, "learner", "add the member as a non-voting learner");
 };
 
 Outcome AddMember(const MemberAddArguments& arguments) {
@@ -118,7 +119,7 @@ Outcome RemoveMember(const Arguments& arguments) {
   if (result.value_or(kError) == kOk && has_secret) {
     fmt::print(stderr,
                "The removed member still knows the peer secret. If you no longer trust its "
-               "machine, change the key: see \"kvctl help peer-key\".\n");
+               "machine, rotate the secret: see \"kvctl help peer-key\".\n");
   }
   return result;
 }
@@ -140,42 +141,42 @@ Outcome PromoteMember(const Arguments& arguments) {
 
 Command MemberCommand() {
   constexpr std::string_view kMemberText =
-      "<member> is a name or an ID, as `kvctl member list` shows them.";
+      "<member> is a name or an ID, as shown by `kvctl member list`.";
   return {
       .name = "member",
-      .summary = "Lists and changes the members of the cluster",
+      .summary = "Manage cluster membership",
       .children = {
           {.name = "add",
-           .summary = "Adds a member and prints the settings to start it with",
+           .summary = "Add a member and print the settings to start it with",
            .arguments = "<name>",
-           .text = "Start the new member afterwards; its peer URLs must be those given here. It "
-                   "becomes a voting member\nonce it has caught up. A learner has no vote "
-                   "until it is promoted.\n\n"
-                   "Examples:\n"
-                   "  kvctl member add d --peer-urls=http://10.0.0.4:2380\n"
-                   "  kvctl member add d --peer-urls=http://10.0.0.4:2380 --learner",
+           .text =
+               "After adding the member, start it with the same peer URLs. It becomes a voter\n"
+               "once it has caught up. With --learner, it doesn't vote until you promote it.\n\n"
+               "Examples:\n"
+               "  kvctl member add d --peer-urls=http://10.0.0.4:2380\n"
+               "  kvctl member add d --peer-urls=http://10.0.0.4:2380 --learner",
            .run = AddMember},
           {.name = "list",
-           .summary = "Lists the members",
-           .text = "Columns of the simple format: ID, status, name, peer URLs, client URLs, "
-                   "is learner.\n\n"
-                   "Examples:\n"
-                   "  kvctl member list -w table\n"
-                   "  kvctl member list --consistency s   # works without a quorum",
+           .summary = "List the members",
+           .text =
+               "The simple format has these columns: ID, status, name, peer URLs, client URLs,\n"
+               "is learner.\n\n"
+               "Examples:\n"
+               "  kvctl member list -w table\n"
+               "  kvctl member list --consistency s   # works without a quorum",
            .run = ListMembers},
           {.name = "promote",
-           .summary = "Promotes a learner that has caught up to a voting member",
+           .summary = "Promote a caught-up learner to a voter",
            .arguments = "<member>",
            .text = kMemberText,
            .run = PromoteMember},
           {.name = "remove",
-           .summary =
-               "Removes a member from the cluster; its process exits and does not start again",
+           .summary = "Remove a member; its process exits and cannot be restarted",
            .arguments = "<member>",
            .text = kMemberText,
            .run = RemoveMember},
           {.name = "update",
-           .summary = "Changes the peer URLs of a member; restart it with the new URLs afterwards",
+           .summary = "Change a member's peer URLs (then restart it with the new URLs)",
            .arguments = "<member>",
            .text = kMemberText,
            .run = UpdateMember}}};

@@ -29,7 +29,7 @@ void AdviseOnVoters(const etcdserverpb::MemberListResponse& list, bool in_pods,
   if (voters < 3 || voters % 2 == 0) {
     advice.push_back(
         {"voters", fmt::format("the number of voters is {}; {} 3 or 5", voters,
-                               in_pods ? "set the chart's value replicaCount to" : "run")});
+                               in_pods ? "set the Helm value replicaCount to" : "run")});
   }
   for (const auto& [host, count] : hosts) {
     if (count == 1) continue;
@@ -48,11 +48,10 @@ void AdviseOnNodes(const kvd::v1::ClusterStatusResponse& cluster, std::vector<Ad
   for (const auto& [node, names] : nodes) {
     if (node.empty() || names.size() == 1) continue;
     advice.push_back(
-        {"machines",
-         fmt::format("{} voters run on the node {}; provide a node for each voter, "
-                     "then set the chart's value spread.mode=hard; a pod with a local volume "
-                     "moves only if you replace that volume ({})",
-                     names.size(), node, fmt::join(names, ", "))});
+        {"machines", fmt::format("{} voters run on node {}; provide a node for each voter, then "
+                                 "set the Helm value spread.mode=hard; a pod with a local volume "
+                                 "moves only if you replace that volume ({})",
+                                 names.size(), node, fmt::join(names, ", "))});
   }
 }
 
@@ -64,24 +63,26 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
       if (!good) findings[{topic, text}].push_back(member.name());
       return good;
     };
-    if (!expect(member.has_settings(), "unknown", "a member that is down reports no settings"))
+    if (!expect(member.has_settings(), "unknown",
+                "cannot check the settings of a member that is down"))
       continue;
     const kvd::v1::MemberSettings& settings = member.settings();
     // For a pod, name the Helm value instead of the flag, because the chart sets these flags itself
     // and rejects them in `config`.
     const auto set = [&](const std::string& flags, const std::string& value) {
-      return "; set " + (RunsInPod(member) ? "the chart's value " + value : flags);
+      return "; set " + (RunsInPod(member) ? "the Helm value " + value : flags);
     };
     const std::string in_order =
         " as in docs/operate/kubernetes-security.md#secure-a-running-application";
     expect(settings.authenticates_peers(), "peers",
-           "the peer port accepts any caller" + set("--peer-secret-file", "peer.secretName"));
+           "the peer port accepts unauthenticated connections" +
+               set("--peer-secret-file", "peer.secretName"));
     expect(settings.client_tls(), "tls",
            "clients connect without TLS" +
                set("--cert-file and --key-file, and use https:// URLs", "tls.client" + in_order));
-    expect(
-        settings.authenticates_clients(), "login",
-        "clients need no login" + set("--auth-root-password-file", "auth.enabled=true" + in_order));
+    expect(settings.authenticates_clients(), "login",
+           "client authentication is disabled" +
+               set("--auth-root-password-file", "auth.enabled=true" + in_order));
     expect(settings.auto_compaction(), "compaction",
            "the history grows until a client compacts it" +
                set("--auto-compaction-retention=1h", "config.auto-compaction-retention=1h") +
@@ -114,9 +115,9 @@ std::vector<Advice> ProductionAdvice(
   AdviseOnNodes(*cluster, advice);
   AdviseOnSettings(*cluster, advice);
   if (cluster->has_backup() && cluster->backup().verified_time() == 0) {
-    advice.push_back(
-        {"verification", fmt::format("the backup was never verified; run `kvctl backup verify`{}",
-                                     in_pods ? " in a pod" : "")});
+    advice.push_back({"verification",
+                      fmt::format("the backup has never been verified; run `kvctl backup verify`{}",
+                                  in_pods ? " in a pod" : "")});
   }
   for (const kvd::v1::Problem& problem : cluster->problems()) {
     advice.push_back({"problems", problem.summary() + "; see `kvctl status`"});

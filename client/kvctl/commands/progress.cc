@@ -49,8 +49,7 @@ absl::StatusOr<std::optional<Progress>> LoadProgress(const std::string& path) {
       progress.sum;
   // Validate the file by checking that the parsed values format back to exactly the same text.
   if (*text != ProgressText(progress)) {
-    return InvalidArgument(
-        path + " is not a progress file of an import; remove it to import from the first line");
+    return InvalidArgument(path + " is not an import progress file; remove it to start over");
   }
   return std::optional<Progress>(progress);
 }

@@ -141,10 +141,10 @@ Outcome RunPut(const PutArguments& arguments, const PutExtras& extras) {
     return InvalidArgument("--ttl must be at least 1 second");
   if (extras.ttl_seconds && names_lease) {
     return InvalidArgument(
-        "--ttl grants a new lease; do not use it with --lease or --ignore-lease");
+        "--ttl grants a new lease, so it cannot be combined with --lease or --ignore-lease");
   }
   if (extras.keep_ttl && (names_lease || extras.ttl_seconds))
-    return InvalidArgument("--keep-ttl can't be combined with --ttl, --lease or --ignore-lease");
+    return InvalidArgument("--keep-ttl cannot be combined with --ttl, --lease or --ignore-lease");
   if (LacksValue(arguments)) {
     ASSIGN_OR_RETURN(*put.mutable_value(), ValueFromStdin());
   }
@@ -157,7 +157,7 @@ Outcome RunPut(const PutArguments& arguments, const PutExtras& extras) {
 
 struct EtcdctlPutArguments : PutArguments {
   std::optional<int64_t> ttl =
-      Bind(&ttl, "ttl", "attach a new lease that ends after this many seconds");
+      Bind(&ttl, "ttl", "attach a new lease that expires after this many seconds");
 };
 
 Outcome PutAsEtcdctl(const EtcdctlPutArguments& arguments) {
@@ -180,7 +180,7 @@ Outcome PutKey(const PutCommandArguments& arguments) {
     return InvalidArgument("--if-mod-revision must not be negative");
   if (arguments.if_absent) {
     if (extras.if_mod_revision)
-      return InvalidArgument("--if-absent can't be combined with --if-mod-revision");
+      return InvalidArgument("--if-absent cannot be combined with --if-mod-revision");
     extras.if_mod_revision = 0;
   }
   if (arguments.ttl) {
@@ -194,7 +194,7 @@ Outcome PutKey(const PutCommandArguments& arguments) {
 Command PutCommand() {
   Command put{
       .name = "put",
-      .summary = "Sets the value of a key",
+      .summary = "Set the value of a key",
       .arguments = "<key> [value]",
       .text =
           "Reads the value from standard input if it is not given. Put `--` before a key or "

@@ -14,14 +14,16 @@ namespace {
 
 int FailQuotaCall(const auto& answer) {
   if (!absl::IsUnimplemented(answer.status)) return Fail(answer);
-  return Fail(kBadFeature, answer.endpoint + " has no quotas; this command needs a kvd server");
+  return Fail(kBadFeature,
+              answer.endpoint + " does not support quotas; this command requires a kvd server");
 }
 
 struct QuotaArguments : Arguments {
-  std::optional<std::string> bytes = Bind(&bytes, "bytes", "maximum size, with the history");
+  std::optional<std::string> bytes =
+      Bind(&bytes, "bytes", "maximum size in bytes, including history");
   std::optional<int64_t> keys = Bind(&keys, "keys", "maximum number of keys");
   std::optional<int64_t> writes_per_second =
-      Bind(&writes_per_second, "writes-per-second", "maximum rate of puts");
+      Bind(&writes_per_second, "writes-per-second", "maximum number of puts per second");
 };
 
 absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
@@ -30,7 +32,7 @@ absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
     const std::optional<int64_t> bytes = ParseBytes(*arguments.bytes);
     if (!bytes) {
       return InvalidArgument(
-          "--bytes={} is not a size; write a whole number, such as 500MB or 1GiB",
+          "--bytes={} is not a valid size; use a whole number, such as 500MB or 1GiB",
           *arguments.bytes);
     }
     quota.set_bytes(*bytes);
@@ -39,7 +41,7 @@ absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
   if (arguments.writes_per_second) quota.set_writes_per_second(*arguments.writes_per_second);
   // `quota` is still empty if none of the three limits was given.
   if (quota.ByteSizeLong() == 0) {
-    return InvalidArgument("quota set needs --bytes, --keys or --writes-per-second");
+    return InvalidArgument("quota set requires --bytes, --keys or --writes-per-second");
   }
   quota.set_prefix(arguments.rest[0]);
   return quota;
@@ -50,15 +52,15 @@ Outcome SetQuota(const QuotaArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   const auto answer = session.Call(client::kQuotaSet, quota);
   if (!answer.ok()) return FailQuotaCall(answer);
-  PrintResult(arguments, fmt::format("Quota of {} set\n", PrintableName(quota.prefix())),
+  PrintResult(arguments, fmt::format("Quota for {} set\n", PrintableName(quota.prefix())),
               {{"prefix", quota.prefix()}});
   if (quota.bytes() == 0) return kOk;
   const auto list = session.Call(client::kQuotaList, {});
   if (list.ok() && !list.response.compacts_automatically()) {
     Warn(
-        "the bytes include the history, and kvd does not compact it automatically; start the "
+        "history counts toward the byte limit, and automatic compaction is disabled; start the "
         "members with --auto-compaction-retention=1h, unless a client such as kube-apiserver "
-        "compacts");
+        "compacts the history");
   }
   return kOk;
 }
@@ -69,7 +71,7 @@ Outcome RemoveQuota(const Arguments& arguments) {
   request.set_prefix(arguments.rest[0]);
   const auto answer = session.Call(client::kQuotaRemove, request);
   if (!answer.ok()) return FailQuotaCall(answer);
-  PrintResult(arguments, fmt::format("Quota of {} removed\n", PrintableName(request.prefix())),
+  PrintResult(arguments, fmt::format("Quota for {} removed\n", PrintableName(request.prefix())),
               {{"prefix", request.prefix()}});
   return kOk;
 }
@@ -112,22 +114,24 @@ Outcome ListQuotas(const Arguments& arguments) {
 Command QuotaCommand() {
   return {
       .name = "quota",
-      .summary = "Limits the bytes, keys and writes below a prefix",
+      .summary = "Limit the size, key count and write rate under a prefix",
       .children = {
           {.name = "set",
-           .summary = "Creates a quota, or changes some of its limits",
+           .summary = "Create a quota or update its limits",
            .arguments = "<prefix>",
-           .text = "0 removes a limit. Prefixes may not overlap. This needs the role root.\n\n"
+           .text = "Set a limit to 0 to remove it. Prefixes must not overlap. Requires the root\n"
+                   "role.\n\n"
                    "Examples:\n"
                    "  kvctl quota set /shop/ --bytes 1GiB --keys 100000 --writes-per-second 500",
            .run = WithUsageCheck(SetQuota)},
           {.name = "list",
-           .summary = "Lists the quotas with their limits and their use",
-           .text = "A ? means that the leader is still measuring the data of a new quota.\n"
-                   "`kvctl top --by quota` shows the writes and the refusals.",
+           .summary = "List quotas with their limits and usage",
+           .text =
+               "A ? means that the leader is still measuring a new quota's usage. To see write\n"
+               "rates and rejected writes, use `kvctl top --by quota`.",
            .run = WithUsageCheck(ListQuotas)},
           {.name = "remove",
-           .summary = "Removes a quota, and keeps the keys",
+           .summary = "Remove a quota without deleting its keys",
            .arguments = "<prefix>",
            .text = "Examples:\n  kvctl quota remove /shop/",
            .run = WithUsageCheck(RemoveQuota)},

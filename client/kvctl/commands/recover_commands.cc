@@ -59,8 +59,8 @@ std::string PlanText(const RecoverPlanResponse& plan) {
   }
   std::string text =
       Columns(kPlanHead, rows, kLeftAlignedPlanColumns) + "\n" + plan.verdict() + "\n";
-  for (const std::string& source : plan.not_asked()) text += "could not ask: " + source + "\n";
-  if (!plan.loss().empty()) text += "lost at worst: " + plan.loss() + "\n";
+  for (const std::string& source : plan.not_asked()) text += "could not query: " + source + "\n";
+  if (!plan.loss().empty()) text += "worst-case data loss: " + plan.loss() + "\n";
   if (!plan.steps().empty()) text += "\nnext:\n";
   for (const std::string& step : plan.steps()) text += "  " + step + "\n";
   return text;
@@ -216,8 +216,8 @@ absl::Status CheckOldEndpointsSeeNoMore(const std::vector<EndpointFindings>& all
   }
   if (missing.empty()) return absl::OkStatus();
   return FailedPrecondition(
-      "cannot combine the findings of both releases: only endpoints that still run kvd 0.3.0 can "
-      "reach {}. Run \"kvctl --endpoints {} recover plan\", then the same with the other "
+      "cannot combine the reports of different releases: only endpoints that still run kvd 0.3.0 "
+      "can reach {}. Run \"kvctl --endpoints {} recover plan\", repeat it with the other "
       "endpoints, and follow the plan whose table shows the newest data",
       fmt::join(missing, " and "), fmt::join(old_endpoints, ","));
 }
@@ -252,14 +252,16 @@ Outcome ForgetCluster(const Arguments& arguments) {
   const auto id = ParseNumber<uint64_t>(text, 16);
   if (!id) return InvalidArgument("bad cluster ID arg ({}), expecting ID in Hex", text);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  RETURN_IF_ERROR(session.Confirm(fmt::format("Give up cluster {:x} and all its data", *id)));
+  RETURN_IF_ERROR(session.Confirm(fmt::format("Abandon cluster {:x} and all its data", *id)));
   kvd::v1::ForgetClusterRequest request;
   request.set_cluster_id(*id);
   auto answer = session.Call(client::kForgetCluster, request);
   if (!answer.ok()) return Fail(answer);
   PrintResult(
       arguments,
-      fmt::format("Cluster {:x} is forgotten. The processes now form or join a new cluster\n", *id),
+      fmt::format(
+          "Cluster {:x} is forgotten. The processes will now bootstrap or join a new cluster\n",
+          *id),
       {{"cluster_id", fmt::format("{:x}", *id)}});
   return kOk;
 }
@@ -269,12 +271,12 @@ Outcome ForgetCluster(const Arguments& arguments) {
 std::vector<Command> RecoveryCommands() {
   const Command plan{
       .name = "plan",
-      .summary = "Shows where the newest data is, what may be lost, and the next step",
+      .summary = "Show where the newest data is, what may be lost, and how to recover",
       .text =
-          "Works without a quorum: each endpoint asks all processes that it knows, and reads the "
-          "continuous backup.\n"
-          "Name every endpoint that you can reach. Changes nothing.\n"
-          "If kvd runs with --auth-root-password-file, it needs the password of root.\n\n"
+          "This command is read-only and works without a quorum. Each endpoint queries all\n"
+          "the processes it knows about and reads the continuous backup, so list every\n"
+          "endpoint that you can reach. If kvd runs with --auth-root-password-file, the\n"
+          "root password is required.\n\n"
           "Examples:\n"
           "  kvctl recover plan\n"
           "  kvctl --user root --password-file root.password recover plan\n"
@@ -282,16 +284,15 @@ std::vector<Command> RecoveryCommands() {
       .run = WithUsageCheck(ShowPlan)};
   const Command forget{
       .name = "forget",
-      .summary = "Lets empty disks form a new cluster after all disks of the old one were lost",
+      .summary = "Allow a new cluster to bootstrap after all of the old one's disks are lost",
       .arguments = "<cluster id>",
       .text =
-          "Run it on the machine of one of the processes. It is refused if any of them has data. "
-          "The data of\n"
-          "the old cluster is lost. If a disk of the old cluster returns, its member halts and "
-          "keeps its data.\n"
-          "At such a member, this command ends the process. Its next start puts the data aside and "
-          "joins the new cluster.\n"
-          "If kvd runs with --auth-root-password-file, add --user root.\n\n"
+          "Run this command on the same machine as one of the kvd processes. It is rejected\n"
+          "if any of them has data. The old cluster's data is lost. If kvd runs with\n"
+          "--auth-root-password-file, add --user root.\n\n"
+          "If a disk from the old cluster comes back, its member halts and keeps its data.\n"
+          "Running this command against that member stops the process. On its next start,\n"
+          "it moves the data aside and joins the new cluster.\n\n"
           "Example:\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl recover forget 1f2e3d4c5b6a7988",
       .run = WithUsageCheck(ForgetCluster)};
@@ -299,7 +300,7 @@ std::vector<Command> RecoveryCommands() {
   Command old_forget = forget;
   old_forget.hidden = true;
   return {{.name = "recover",
-           .summary = "Recovers a cluster that lost its quorum or its disks",
+           .summary = "Recover a cluster that has lost its quorum or its disks",
            .children = {plan, forget}},
           {.name = "cluster",
            .summary = "See `kvctl status`, `kvctl member` and `kvctl recover` instead",

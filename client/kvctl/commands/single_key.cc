@@ -8,7 +8,7 @@
 namespace kv::kvctl {
 
 std::string PrefixHint(const Session& session, const std::string& key) {
-  if (key.ends_with('*')) return "`*` is not a wildcard here; leave it out and add --prefix";
+  if (key.ends_with('*')) return "`*` is not a wildcard here; remove it and add --prefix";
   pb::RangeRequest request = PrefixRequest(key);
   request.set_count_only(true);
   request.set_serializable(true);

@@ -43,7 +43,7 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
   if (style.format == Format::kTable) return Print(Table(kClusterHead, rows, fit));
   const std::vector<std::string> lines =
       Split(Columns(kClusterHead, rows, kLeftAlignedClusterColumns, fit), '\n');
-  // Colour each member's line by its role (column 3). Line 0 is the header, notes may follow the
+  // Color each member's line by its role (column 3). Line 0 is the header, notes may follow the
   // rows, and the last element is the empty string after the final newline.
   for (size_t i = 0; i + 1 < lines.size(); ++i) {
     const std::string role = i >= 1 && i <= rows.size() ? rows[i - 1][3] : "";
@@ -57,7 +57,7 @@ void PrintMembers(const std::vector<Row>& rows, const Style& style) {
 std::string MillisecondsText(double ms) { return fmt::format("{:.{}f} ms", ms, ms < 10 ? 1 : 0); }
 
 std::string HealthStatsTable(const kvd::v1::ClusterStatusResponse& status, const Style& style) {
-  const auto percent = [](double share) { return fmt::format("{:.0f} %", 100 * share); };
+  const auto percent = [](double share) { return fmt::format("{:.0f}%", 100 * share); };
   std::vector<Row> rows;
   for (const kvd::v1::MemberStatus& member : status.members()) {
     const kvd::v1::MemberVitals& health_stats = member.vitals();
@@ -104,7 +104,7 @@ std::string BackupLine(const kvd::v1::ClusterStatusResponse& status) {
   if (backup.restorable_time() == 0) return "Backup: nothing is known to be restorable yet\n";
   const std::string first =
       fmt::format(", back to {} (revision {}{})", TimeOr(backup.first_time(), ""),
-                  backup.first_revision(), backup.has_hole() ? ", after a hole" : "");
+                  backup.first_revision(), backup.has_hole() ? ", after a gap" : "");
   return fmt::format("Backup: restorable up to {} (revision {}{}){}; last verified: {}{}\n",
                      TimeOr(backup.restorable_time(), ""), backup.restorable_revision(),
                      backup.lag_seconds() == 0 && !backup.has_hole() ? ", all writes" : "",
@@ -118,7 +118,7 @@ std::string RepairLines(const kvd::v1::ClusterStatusResponse& status) {
   for (const kvd::v1::MemberStatus& member : status.members()) {
     const int64_t time = member.disk_health().last_repair_time();
     if (absl::Now() - absl::FromUnixSeconds(time) > absl::Hours(7 * 24)) continue;
-    lines += fmt::format("Repair: {} replaced damaged files at {}; check its disk\n", member.name(),
+    lines += fmt::format("Repair: {} replaced corrupt files at {}; check its disk\n", member.name(),
                          TimeOr(time, ""));
   }
   return lines;
@@ -132,7 +132,7 @@ std::string UpgradeLine(const kvd::v1::Upgrade& upgrade) {
       upgrade.waits_for().empty()
           ? ""
           : fmt::format(", waiting for {}", fmt::join(upgrade.waits_for(), ", "));
-  return fmt::format("Upgrade: in progress from machine version {}{}; {}\n", version, waits,
+  return fmt::format("Upgrade: in progress from cluster version {}{}; {}\n", version, waits,
                      upgrade.rollback_possible() ? "a rollback is still possible"
                                                  : "it may be too late for a rollback");
 }
@@ -252,7 +252,7 @@ Outcome JudgeHealth(const ClusterSurvey& cluster, const kvd::v1::ClusterStatusRe
   if (!cluster.any_status) {
     return Fail(kNotHealthy, "the leader is unknown: no serving member sent its status");
   }
-  if (cluster.leader == 0) return Fail(kNotHealthy, "the members that answered have no leader");
+  if (cluster.leader == 0) return Fail(kNotHealthy, "the members that responded have no leader");
   std::vector<std::string> slow;
   for (const kvd::v1::MemberStatus& member : diagnosis.members()) {
     const std::string& cause = member.vitals().slow_cause();
@@ -260,7 +260,7 @@ Outcome JudgeHealth(const ClusterSurvey& cluster, const kvd::v1::ClusterStatusRe
   }
   if (!healthy) {
     return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the first table"
-                                           : "the cluster has errors; see the column ERRORS");
+                                           : "the cluster has errors; see the ERRORS column");
   }
   if (!slow.empty())
     return Fail(kNotHealthy, fmt::format("slow members: {}", fmt::join(slow, ", ")));
@@ -293,7 +293,7 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
   }
   const auto& asked = cluster.diagnosis;
   if (!asked.ok() && !absl::IsUnimplemented(asked.status())) {
-    Warn("slow members and other problems are unknown: " + Text(asked.status()));
+    Warn("cannot check for slow members and other problems: " + Text(asked.status()));
   }
   const kvd::v1::ClusterStatusResponse diagnosis = asked.value_or(kvd::v1::ClusterStatusResponse());
   const int64_t revision = NewestRevision(cluster);
@@ -325,7 +325,7 @@ Outcome ShowEvents(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const auto status, cluster.diagnosis);
   for (const kvd::v1::MemberStatus& member : status.members()) {
     if (member.role() != kvd::v1::MemberStatus::DOWN) continue;
-    Warn(fmt::format("member {} is down, so its last events may be missing", member.name()));
+    Warn(fmt::format("member {} is down, so its most recent events may be missing", member.name()));
   }
   if (WantsJson(arguments)) {
     for (const kvd::v1::ClusterEvent& event : status.events()) Print(JsonLineOf(event));
@@ -338,34 +338,33 @@ Outcome ShowEvents(const Arguments& arguments) {
 }  // namespace
 
 Command EventsCommand() {
-  return {
-      .name = "events",
-      .summary = "Lists recent elections, restarts, alarms and other events",
-      .text =
-          "Prints the last 100 events of the cluster with time and reason, oldest first. The\n"
-          "members keep them in memory, so they are lost if all members stop at the same time.\n\n"
-          "Examples:\n"
-          "  kvctl events\n"
-          "  kvctl events -w json",
-      .run = WithUsageCheck(ShowEvents)};
+  return {.name = "events",
+          .summary = "List recent elections, restarts, alarms and other events",
+          .text =
+              "Prints the cluster's last 100 events, oldest first, with the time and reason for\n"
+              "each. Events are kept in memory, so they are lost if all members stop at once.\n\n"
+              "Examples:\n"
+              "  kvctl events\n"
+              "  kvctl events -w json",
+          .run = WithUsageCheck(ShowEvents)};
 }
 
 Command StatusCommand() {
-  return {
-      .name = "status",
-      .summary = "Shows the state and the speed of all members",
-      .text =
-          "Asks the endpoints. One of them asks the other members, so one address is enough.\n"
-          "Lag is the number of committed log entries that the member has not applied yet.\n"
-          "An endpoint that does not serve yet says what it waits for. If it waits forever, see\n"
-          "`kvctl recover plan`. The line \"Upgrade\" says whether a rollback is still possible.\n"
-          "Problems and their next steps follow on standard error.\n\n"
-          "Exit codes: 5 if a member is down, is slow or has errors, if there is no leader,\n"
-          "or if a problem is critical; 2 if no member answers.\n\n"
-          "Examples:\n"
-          "  kvctl status\n"
-          "  kvctl --endpoints db1:2379 status -w json",
-      .run = ShowClusterStatus};
+  return {.name = "status",
+          .summary = "Show the health and performance of all members",
+          .text =
+              "One endpoint is enough, because it collects the status of the other members. Lag\n"
+              "is the number of committed log entries that a member hasn't applied yet. During\n"
+              "an upgrade, the \"Upgrade\" line shows whether you can still roll back. Problems\n"
+              "and suggested fixes are printed to standard error.\n\n"
+              "An endpoint that isn't serving yet reports what it is waiting for. If it stays\n"
+              "stuck, run `kvctl recover plan`.\n\n"
+              "Exit codes: 2 if no member responds; 5 if a member is down, slow or reporting\n"
+              "errors, if there is no leader, or if there is a critical problem.\n\n"
+              "Examples:\n"
+              "  kvctl status\n"
+              "  kvctl --endpoints db1:2379 status -w json",
+          .run = ShowClusterStatus};
 }
 
 }  // namespace kv::kvctl

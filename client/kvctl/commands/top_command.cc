@@ -173,11 +173,11 @@ class QuotaTop {
     const std::chrono::duration<double> elapsed = now - refreshed_;
     refreshed_ = now;
     const auto before = std::exchange(last_, {});
-    std::multimap<int64_t, Row, std::greater<>> by_refusals;
+    std::multimap<int64_t, Row, std::greater<>> by_rejections;
     for (const kvd::v1::QuotaStatus& use : activity.quotas()) {
       const auto old = before.find(use.quota().prefix());
       const int64_t writes = old == before.end() ? -1 : use.writes() - old->second.writes();
-      const int64_t refusals = old == before.end() ? -1 : use.refusals() - old->second.refusals();
+      const int64_t rejections = old == before.end() ? -1 : use.refusals() - old->second.refusals();
       // A negative count means that the rate is unknown: either there is no previous sample, or a
       // restart has reset the counters.
       const auto rate = [elapsed](int64_t count) {
@@ -185,19 +185,19 @@ class QuotaTop {
                          : fmt::format("{:.1f}", static_cast<double>(count) / elapsed.count());
       };
       const int64_t limit = use.quota().writes_per_second();
-      by_refusals.emplace(
-          refusals,
+      by_rejections.emplace(
+          rejections,
           Row{NameCell(use.quota().prefix(), ""),
               use.measuring() ? "?" : fmt::format("{:.0f}%", std::floor(UsedPercent(use))),
               use.measuring() ? "?" : SignedBytes(use.bytes()), std::to_string(use.keys()),
-              rate(writes) + (limit == 0 ? "" : fmt::format(" of {}", limit)), rate(refusals),
+              rate(writes) + (limit == 0 ? "" : fmt::format(" of {}", limit)), rate(rejections),
               std::to_string(use.refusals())});
       last_[use.quota().prefix()] = use;
     }
     std::vector<Row> rows;
-    for (const auto& [refusals, row] : by_refusals) rows.push_back(row);
+    for (const auto& [rejections, row] : by_rejections) rows.push_back(row);
     rows.resize(std::min(rows.size(), kActivityRowsMax));
-    return Columns({"prefix", "used", "bytes", "keys", "writes/s", "refusals/s", "refusals"}, rows,
+    return Columns({"prefix", "used", "bytes", "keys", "writes/s", "rejected/s", "rejected"}, rows,
                    /*left=*/1);
   }
 
@@ -210,14 +210,13 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_vi
                                           QuotaTop& quotas) {
   const auto activity = session.Call(client::kActivity, {});
   if (absl::IsUnimplemented(activity.status)) {
-    return InvalidArgument("--by {} needs kvd; this server does not record who causes its load",
-                           by);
+    return InvalidArgument(
+        "--by {} requires kvd; this server does not track the source of its load", by);
   }
   if (absl::IsPermissionDenied(activity.status) ||
       Message(activity.status).starts_with(api::Error::kUserEmpty.text)) {
     return InvalidArgument(
-        "permission denied: --by {} needs a user with the role root or kvd:observer; set --user",
-        by);
+        "permission denied: --by {} requires the root or kvd:observer role; set --user", by);
   }
   if (!activity.ok()) return absl::Status(activity.status.code(), ErrorText(activity));
   if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
@@ -230,15 +229,15 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_vi
     text = ClientTable(activity.response);
   }
   for (const std::string& member : activity.response.missing_members()) {
-    text += fmt::format("The load of member {} is missing, because it is down.\n", member);
+    text += fmt::format("Member {} is down, so its load is not included.\n", member);
   }
   return text;
 }
 
 struct TopArguments : Arguments {
-  std::string by = Bind(&by, "by", "one row for each member, prefix, client or quota", "member");
+  std::string by = Bind(&by, "by", "group by member, prefix, client or quota", "member");
   absl::Duration interval = Bind(&interval, "interval", "time between updates", "2s");
-  int64_t count = Bind(&count, "count", "exit after this number of updates (0: never)");
+  int64_t count = Bind(&count, "count", "exit after this many updates (0: never)");
 };
 
 Outcome RunTop(const TopArguments& arguments) {
@@ -283,15 +282,16 @@ Outcome RunTop(const TopArguments& arguments) {
 
 Command TopCommand() {
   return {.name = "top",
-          .summary = "Shows the load by member, prefix, client or quota, continuously",
+          .summary = "Show live load by member, prefix, client or quota",
           .text =
-              "writes/s counts new revisions, entries/s applied log entries, both since the last "
-              "update. On a\nterminal the table is redrawn in place; otherwise each update is "
-              "appended.\n\n"
-              "With --by prefix or --by client, the table has the 20 busiest ones of the whole "
-              "cluster. Their rates\nare estimates from a sample of the last ten seconds. This "
-              "needs the role root or kvd:observer.\n\n"
-              "--by quota shows 20 quotas: first those that refuse writes, then the fullest.\n\n"
+              "writes/s counts new revisions and entries/s counts applied log entries, both\n"
+              "since the previous update. On a terminal the table is redrawn in place;\n"
+              "otherwise each update is appended.\n\n"
+              "--by prefix and --by client show the 20 busiest prefixes or clients in the\n"
+              "cluster, with rates estimated from a sample of the last 10 seconds. They require\n"
+              "the root or kvd:observer role.\n\n"
+              "--by quota shows up to 20 quotas: first those that are rejecting writes, then\n"
+              "the fullest.\n\n"
               "Examples:\n"
               "  kvctl top\n"
               "  kvctl top --by prefix\n"

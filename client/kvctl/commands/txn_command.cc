@@ -57,13 +57,14 @@ Outcome Txn(const TxnArguments& arguments) {
 
 Command TxnCommand() {
   return {.name = "txn",
-          .summary = "Runs a transaction that is read from standard input",
+          .summary = "Run a transaction from standard input",
           .text =
-              "The input has three sections, each followed by an empty line: the compares, the "
-              "requests to run if\nall compares are true, and the requests to run otherwise. "
-              "Requests are put, get and del with their\nflags. A compare is target(\"key\") "
-              "operator \"value\". Targets: version, create, mod, value, lease.\nOperators: =, "
-              "!=, >, <. If a compare is false, kvctl exits with 9 (but with 0 as etcdctl).\n\n"
+              "The input has three sections, each followed by an empty line: the comparisons,\n"
+              "the requests to run if they are all true, and the requests to run otherwise.\n"
+              "Requests are put, get and del commands with their usual flags.\n\n"
+              "A comparison has the form target(\"key\") operator \"value\". The target is\n"
+              "version, create, mod, value or lease, and the operator is =, !=, > or <. If a\n"
+              "comparison is false, the exit code is 9 (or 0 when invoked as etcdctl).\n\n"
               "Example:\n"
               "  $ kvctl txn -i\n"
               "  compares:\n"

@@ -67,7 +67,7 @@ Outcome ShowAuthStatus(const Arguments& arguments) {
 
 struct PasswordArguments : Arguments {
   bool interactive = Bind(&interactive, "interactive",
-                          "prompt for the password; false: read it from standard input", "true");
+                          "prompt for the password; if false, read it from standard input", "true");
 };
 
 absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) {
@@ -87,7 +87,7 @@ absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) 
   }
   if (password->empty()) return InvalidArgument("the password is empty");
   if (password != AskPassword(fmt::format("Type password of {} again for confirmation: ", name))) {
-    return InvalidArgument("the two passwords are different");
+    return InvalidArgument("the passwords do not match");
   }
   return *password;
 }
@@ -97,7 +97,8 @@ Outcome PrintPasswordHash(const PasswordArguments& arguments) {
   DisableCoreFiles();
   ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
   if (password.size() > kBytesMax || password.find('\0') != password.npos) {
-    return InvalidArgument("the password must have at most {} bytes and no NUL", kBytesMax);
+    return InvalidArgument("the password must be at most {} bytes long and must not contain NUL",
+                           kBytesMax);
   }
   const std::string file = HashFileOf(password);
   PrintResult(arguments, file, {{"hash", std::string(Trim(file))}});
@@ -121,8 +122,8 @@ absl::StatusOr<bool> CanReuseRole(const Session& session, const std::string& nam
   if (granted.size() == 1 && granted[0].SerializeAsString() == wanted.SerializeAsString())
     return true;
   return AlreadyExists(
-      "the role {0} already exists with other permissions, so nothing was changed; choose another "
-      "name, or, if no user needs the role, run `{1} role delete {0}`",
+      "the role {0} already exists with different permissions, so nothing was changed; choose "
+      "another name, or, if no user needs the role, run `{1} role delete {0}`",
       ShellQuoted(name), session.command_line());
 }
 
@@ -155,13 +156,14 @@ absl::Status MakeObserver(const Session& session, const std::string& user) {
 
 struct UserAddArguments : PasswordArguments {
   std::optional<std::string> prefix =
-      Bind(&prefix, "prefix", "the user may read and write the keys that begin with this prefix");
+      Bind(&prefix, "prefix", "grant read and write access to the keys under this prefix");
   bool observe = Bind(&observe, "observe",
-                      "the user may see the load, with names of keys and users, but no values");
+                      "grant access to load statistics, key names and user names, but not values");
   std::string new_user_password =
       Bind(&new_user_password, "new-user-password", "password of the new user");
   bool no_password =
-      Bind(&no_password, "no-password", "the user logs in with a certificate or a ServiceAccount");
+      Bind(&no_password, "no-password",
+           "create a user that authenticates with a certificate or a ServiceAccount");
 };
 
 // Runs `user add` with --prefix or --observe. etcd's API needs several requests for that, so a
@@ -189,12 +191,12 @@ Outcome CreateUserWithRoles(const UserAddArguments& arguments,
   if (!prefix.empty()) {
     if (!has_role) status = AddRoleWith(session, name, permission);
     if (status.ok()) status = GiveRole(session, name, name);
-    text += fmt::format("Role {} lets it read and write the keys that begin with {}\n", name,
+    text += fmt::format("Role {} grants read and write access to keys that begin with {}\n", name,
                         GoQuoted(prefix));
   }
   if (arguments.observe && status.ok()) {
     status = MakeObserver(session, name);
-    text += fmt::format("Role {} lets it see the load of the cluster\n", kObserverRole);
+    text += fmt::format("Role {} grants access to the cluster's load statistics\n", kObserverRole);
   }
   if (!status.ok()) {
     return Fail(kError, fmt::format("the user {0} was created, but may lack its roles: {1}; run "
@@ -208,7 +210,8 @@ Outcome CreateUserWithRoles(const UserAddArguments& arguments,
 Outcome CreateUser(const UserAddArguments& arguments) {
   DisableCoreFiles();
   if (arguments.prefix && arguments.prefix->empty()) {
-    return InvalidArgument("--prefix is empty; name the user's keys, such as --prefix /shop/");
+    return InvalidArgument(
+        "--prefix is empty; specify the user's key prefix, such as --prefix /shop/");
   }
   const std::string& word = arguments.rest[0];
   pb::AuthUserAddRequest request;
@@ -256,7 +259,7 @@ Outcome ShowRole(const absl::StatusOr<Session>& session, const std::string& name
 }
 
 struct UserGetArguments : Arguments {
-  bool detail = Bind(&detail, "detail", "also show the permissions of the roles");
+  bool detail = Bind(&detail, "detail", "also show each role's permissions");
 };
 
 Outcome GetUser(const UserGetArguments& arguments) {
@@ -324,8 +327,9 @@ Outcome ListRoles(const Arguments& arguments) {
 }
 
 struct PermissionArguments : Arguments {
-  bool prefix = Bind(&prefix, "prefix", "all keys that begin with the key");
-  bool from_key = Bind(&from_key, "from-key", "all keys that are equal to or greater than the key");
+  bool prefix = Bind(&prefix, "prefix", "select all keys that begin with <key>");
+  bool from_key =
+      Bind(&from_key, "from-key", "select all keys that are greater than or equal to <key>");
 };
 
 // Returns a permission with only its key range set. `at` is the index of the key among the
@@ -373,56 +377,58 @@ Outcome RevokePermission(const PermissionArguments& arguments) {
 
 Command AuthCommand() {
   return {.name = "auth",
-          .summary = "Enables or disables authentication",
-          .children = {{.name = "enable",
-                        .summary = "Makes all clients log in",
-                        .text = "The user root must exist. This command gives it the role root.\n\n"
-                                "Example:\n"
-                                "  kvctl user add root\n"
-                                "  kvctl auth enable",
-                        .run = WithUsageCheck(EnableAuth)},
-                       {.name = "disable",
-                        .summary = "Gives all clients all permissions; keeps users and roles",
-                        .run = WithUsageCheck(DisableAuth)},
-                       {.name = "status",
-                        .summary = "Shows whether authentication is enabled",
-                        .run = WithUsageCheck(ShowAuthStatus)}}};
+          .summary = "Enable or disable authentication",
+          .children = {
+              {.name = "enable",
+               .summary = "Require all clients to authenticate",
+               .text = "The root user must already exist. This command grants it the root role.\n\n"
+                       "Example:\n"
+                       "  kvctl user add root\n"
+                       "  kvctl auth enable",
+               .run = WithUsageCheck(EnableAuth)},
+              {.name = "disable",
+               .summary = "Give all clients full access; users and roles are kept",
+               .run = WithUsageCheck(DisableAuth)},
+              {.name = "status",
+               .summary = "Show whether authentication is enabled",
+               .run = WithUsageCheck(ShowAuthStatus)}}};
 }
 
 Command UserCommand() {
   return {
       .name = "user",
-      .summary = "Manages users and their roles",
+      .summary = "Manage users and their roles",
       .children = {
           {.name = "add",
-           .summary = "Creates a user",
+           .summary = "Create a user",
            .arguments = "<name[:password]>",
-           .text = "A new user has no permissions until it gets a role. --prefix gives it a role "
-                   "with its own name,\nand --observe gives it the role kvd:observer.\n\n"
-                   "Examples:\n"
-                   "  kvctl user add shop --prefix /shop/\n"
-                   "  kvctl user add oncall --observe\n"
-                   "  kvctl user add ann --interactive=false < password.txt",
+           .text =
+               "A new user has no permissions until you grant it a role. --prefix creates and\n"
+               "grants a role named after the user, and --observe grants the kvd:observer role.\n\n"
+               "Examples:\n"
+               "  kvctl user add shop --prefix /shop/\n"
+               "  kvctl user add oncall --observe\n"
+               "  kvctl user add ann --interactive=false < password.txt",
            .run = WithUsageCheck(CreateUser)},
           {.name = "delete",
-           .summary = "Deletes a user",
+           .summary = "Delete a user",
            .arguments = "<name>",
            .run = WithUsageCheck(DeleteUser)},
           {.name = "get",
-           .summary = "Shows the roles of a user",
+           .summary = "Show a user's roles",
            .arguments = "<name>",
            .run = WithUsageCheck(GetUser)},
-          {.name = "list", .summary = "Lists all users", .run = WithUsageCheck(ListUsers)},
+          {.name = "list", .summary = "List all users", .run = WithUsageCheck(ListUsers)},
           {.name = "passwd",
-           .summary = "Changes the password of a user",
+           .summary = "Change a user's password",
            .arguments = "<name>",
            .run = WithUsageCheck(ChangePassword)},
           {.name = "grant-role",
-           .summary = "Grants a role to a user",
+           .summary = "Grant a role to a user",
            .arguments = "<user> <role>",
            .run = WithUsageCheck(GrantRole)},
           {.name = "revoke-role",
-           .summary = "Revokes a role from a user",
+           .summary = "Revoke a role from a user",
            .arguments = "<user> <role>",
            .run = WithUsageCheck(RevokeRole)}}};
 }
@@ -430,28 +436,28 @@ Command UserCommand() {
 Command RoleCommand() {
   return {
       .name = "role",
-      .summary = "Manages roles and their permissions",
+      .summary = "Manage roles and their permissions",
       .children = {{.name = "add",
-                    .summary = "Creates a role",
+                    .summary = "Create a role",
                     .arguments = "<role>",
                     .run = WithUsageCheck(CreateRole)},
                    {.name = "delete",
-                    .summary = "Deletes a role and revokes it from all users",
+                    .summary = "Delete a role and revoke it from all users",
                     .arguments = "<role>",
                     .run = WithUsageCheck(DeleteRole)},
                    {.name = "get",
-                    .summary = "Shows the permissions of a role",
+                    .summary = "Show a role's permissions",
                     .arguments = "<role>",
                     .run = WithUsageCheck(GetRole)},
-                   {.name = "list", .summary = "Lists all roles", .run = WithUsageCheck(ListRoles)},
+                   {.name = "list", .summary = "List all roles", .run = WithUsageCheck(ListRoles)},
                    {.name = "grant-permission",
-                    .summary = "Lets a role read or write a key or a range of keys",
+                    .summary = "Grant a role access to a key or a range of keys",
                     .arguments = "<role> <read|write|readwrite> <key> [range_end]",
                     .text = "Example:\n"
                             "  kvctl role grant-permission shop readwrite /shop/ --prefix",
                     .run = WithUsageCheck(GrantPermission)},
                    {.name = "revoke-permission",
-                    .summary = "Revokes a permission from a role",
+                    .summary = "Revoke a permission from a role",
                     .arguments = "<role> <key> [range_end]",
                     .text = "The key or range must be exactly the one that was granted.",
                     .run = WithUsageCheck(RevokePermission)}}};
@@ -465,10 +471,10 @@ std::vector<Command> UserCommands() {
       UserCommand(),
       RoleCommand(),
       {.name = "hash-password",
-       .summary = "Prints a password hash for a member's password file",
-       .text = "kvd accepts the output in --auth-root-password-file and in the password-file of a\n"
-               "declared user, so that its hosts don't need the password itself. Each run prints\n"
-               "a different hash, and all members need the same one.\n\n"
+       .summary = "Print a password hash for a member's password file",
+       .text = "Use the output in --auth-root-password-file or in a declared user's\n"
+               "password-file, so that the plaintext password isn't stored on kvd's hosts. Each\n"
+               "run prints a different hash, and all members need the same one.\n\n"
                "Example:\n"
                "  kvctl hash-password --interactive=false < shop.password > shop.hash",
        .run = WithUsageCheck(PrintPasswordHash),

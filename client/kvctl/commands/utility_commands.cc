@@ -59,12 +59,12 @@ Outcome PrintPeerKey(const Arguments& arguments) {
 
 Outcome PrintOptions(const Arguments&) {
   Print(
-      "All commands accept these flags. They can also be set as environment variables\n"
-      "KVCTL_<NAME>, for example KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag overrides its\n"
-      "variable, and both override the context (`kvctl context --help`).\n"
-      "kvctl also reads ETCDCTL_<NAME>. Those for endpoints, TLS and the login count\n"
-      "only without KVCTL_ENDPOINTS and --context. Under the name etcdctl, only ETCDCTL_<NAME> "
-      "counts.\n" +
+      "All commands accept these flags. You can also set them with KVCTL_<NAME>\n"
+      "environment variables, such as KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag\n"
+      "overrides its variable, and both override the context (`kvctl context --help`).\n\n"
+      "kvctl also reads ETCDCTL_<NAME>, but ignores the endpoint, TLS and credential\n"
+      "variables if KVCTL_ENDPOINTS or --context is set. When invoked as etcdctl, it\n"
+      "reads only ETCDCTL_<NAME>.\n" +
       FlagTable(GlobalFlags()));
   return kOk;
 }
@@ -96,7 +96,7 @@ Outcome ShowHelp(const Arguments& arguments) {
 std::vector<Command> UtilityCommands() {
   std::vector<Command> commands = {
       {.name = "completion",
-       .summary = "Prints a completion script for bash, zsh or fish",
+       .summary = "Print a completion script for bash, zsh or fish",
        .arguments = "<shell>",
        .text = "Examples:\n"
                "  source <(kvctl completion bash)\n"
@@ -105,24 +105,24 @@ std::vector<Command> UtilityCommands() {
                "  kvctl completion fish > ~/.config/fish/completions/kvctl.fish",
        .run = PrintCompletion},
       {.name = "help",
-       .summary = "Shows help for a command",
+       .summary = "Show help for a command",
        .arguments = CalledAsEtcd() ? "[command]" : "[command]...",
        .run = ShowHelp},
       {.name = "options",
-       .summary = "Lists the flags that all commands accept",
+       .summary = "List the flags that all commands accept",
        .run = PrintOptions},
       {.name = "peer-key",
-       .summary = "Prints a new random key for kvd's --peer-secret-file",
-       .text =
-           "All members of a cluster need the same key. Anybody who has it can act as a member.\n\n"
-           "To change the key, put the new one in the first line of the file on every member,\n"
-           "and keep the old one in the second line. When all members have logged the new key,\n"
-           "delete the old one. No member needs a restart.\n\n"
-           "Example:\n"
-           "  (umask 077; kvctl peer-key > peer.secret)",
+       .summary = "Generate a random key for kvd's --peer-secret-file",
+       .text = "All members of a cluster need the same key. Anyone who has it can act as a\n"
+               "member.\n\n"
+               "To rotate the key, put the new key on the first line of the file on every\n"
+               "member, and keep the old key on the second line. Once all members have logged\n"
+               "the new key, delete the old one. No restart is needed.\n\n"
+               "Example:\n"
+               "  (umask 077; kvctl peer-key > peer.secret)",
        .run = PrintPeerKey},
       {.name = "version",
-       .summary = "Prints the version, commit and architecture, as --version does",
+       .summary = "Print the version, commit and architecture (same as --version)",
        .run = PrintVersion},
   };
   for (Command& command : commands) command.offline = true;

@@ -169,24 +169,24 @@ Outcome RunWatch(const WatchCommandArguments& arguments) {
 }  // namespace
 
 Command WatchCommand() {
-  return {
-      .name = "watch",
-      .summary = "Prints changes of a key or a range of keys as they happen",
-      .arguments = "[key] [range_end] [-- program arguments...]",
-      .text =
-          "Runs until it is interrupted. If an endpoint fails, the watch continues at another one "
-          "without losing\nor repeating events. While no member can serve it, it warns once and "
-          "keeps trying.\n\n"
-          "With a program, runs it for each event. Its environment contains ETCD_WATCH_REVISION,"
-          "\nETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE. With -i, reads lines "
-          "`watch ...` and\n`progress` from standard input. The environment variables "
-          "KVCTL_WATCH_KEY and KVCTL_WATCH_RANGE_END\nreplace the arguments.\n\n"
-          "Examples:\n"
-          "  kvctl watch greeting\n"
-          "  kvctl watch /debian/ --prefix --rev 1000 -w json\n"
-          "  kvctl watch config -- sh -c 'echo changed at $ETCD_WATCH_REVISION'",
-      .run = RunWatch,
-      .variables = {"WATCH_KEY", "WATCH_RANGE_END"}};
+  return {.name = "watch",
+          .summary = "Watch a key or a range of keys for changes",
+          .arguments = "[key] [range_end] [-- program arguments...]",
+          .text =
+              "Runs until interrupted. If an endpoint fails, the watch resumes on another one\n"
+              "without losing or repeating events. If no member is available, kvctl prints one\n"
+              "warning and keeps retrying.\n\n"
+              "If you specify a program, kvctl runs it for each event, with\n"
+              "ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE\n"
+              "in its environment. With -i, it reads `watch ...` and `progress` commands from\n"
+              "standard input. You can set KVCTL_WATCH_KEY and KVCTL_WATCH_RANGE_END instead of\n"
+              "passing the arguments.\n\n"
+              "Examples:\n"
+              "  kvctl watch greeting\n"
+              "  kvctl watch /debian/ --prefix --rev 1000 -w json\n"
+              "  kvctl watch config -- sh -c 'echo changed at $ETCD_WATCH_REVISION'",
+          .run = RunWatch,
+          .variables = {"WATCH_KEY", "WATCH_RANGE_END"}};
 }
 
 }  // namespace kv::kvctl

@@ -327,7 +327,7 @@ std::string JsonLineOf(const google::protobuf::Message& message) {
   options.preserve_proto_field_names = true;
   std::string json;
   const bool converted = google::protobuf::util::MessageToJsonString(message, &json, options).ok();
-  KV_CHECK(converted, "a message cannot be converted to JSON");
+  KV_CHECK(converted, "cannot convert a message to JSON");
   return json + "\n";
 }
 

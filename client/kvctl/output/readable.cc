@@ -193,7 +193,7 @@ std::vector<std::string> DiffLines(std::string_view before, std::string_view aft
   const std::vector<std::string> a = Split(ReadableValue(before), '\n');
   const std::vector<std::string> b = Split(ReadableValue(after), '\n');
   if (a == b && before != after)
-    return {"  (the values differ in bytes that this view does not show)"};
+    return {"  (the values differ only in bytes that are not displayed)"};
   const std::vector<DiffLine> lines = AlignLines(a, b);
   const std::vector<bool> shown = LinesToShow(lines);
   std::vector<std::string> diff;

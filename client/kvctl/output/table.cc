@@ -50,8 +50,8 @@ std::string TakeErrors(Row& head, std::vector<Row>& rows, const Fit& fit) {
   std::string lines;
   for (Row& row : rows) {
     const auto cell = row.begin() + column;
-    const bool labelled = label < row.size() && row[label] != "-";
-    if (!cell->empty()) lines += fmt::format("{}: {}\n", row[labelled ? label : 0], *cell);
+    const bool labeled = label < row.size() && row[label] != "-";
+    if (!cell->empty()) lines += fmt::format("{}: {}\n", row[labeled ? label : 0], *cell);
     row.erase(cell);
   }
   return lines;
@@ -64,9 +64,8 @@ std::string RemoveColumns(const std::vector<size_t>& columns, Row& head, std::ve
     for (Row& row : rows) row.erase(row.begin() + static_cast<ptrdiff_t>(column));
   }
   if (columns.empty()) return "";
-  return fmt::format(
-      "({} not fit; -w json has all)\n",
-      columns.size() == 1 ? "1 column does" : fmt::format("{} columns do", columns.size()));
+  return fmt::format("({} hidden; use -w json to see all)\n",
+                     columns.size() == 1 ? "1 column" : fmt::format("{} columns", columns.size()));
 }
 
 }  // namespace

@@ -17,7 +17,7 @@ struct Fit {
   Row dispensable = {};  // The columns that may be dropped, the most important one first.
 };
 
-// A table with borders, as etcdctl prints it: centred titles in capitals, cells aligned right.
+// A table with borders, as etcdctl prints it: centered titles in capitals, cells aligned right.
 std::string Table(Row head, std::vector<Row> rows, const Fit& fit = {});
 // Formats a table without borders. `left` is the number of leading columns that are left-aligned.
 // The last column is left-aligned too, and all others are right-aligned.

@@ -38,7 +38,7 @@ int64_t KeysNotShown(const Node& node) {
 std::string TreeLine(std::string_view name, const Node& node, bool sizes) {
   std::string line = PrintableName(name);
   if (!node.itself || node.keys > 1) line += "  " + CountOfKeys(node.keys);
-  if (node.itself && node.keys > 1) line += " with itself";
+  if (node.itself && node.keys > 1) line += " (including itself)";
   if (sizes) line += "  " + HumanBytes(node.bytes);
   return line + "\n";
 }
@@ -120,7 +120,7 @@ void Tree::DropDeepestLevel() {
 std::string TreeText(const Tree& tree, std::string_view name, bool sizes) {
   std::string out = name.empty() ? "" : PrintableName(name) + "  ";
   out += CountOfKeys(tree.root().keys);
-  if (tree.root().itself && !name.empty()) out += " with itself";
+  if (tree.root().itself && !name.empty()) out += " (including itself)";
   out += sizes ? "  " + HumanBytes(tree.root().bytes) + "\n" : "\n";
   AppendChildren(tree.root(), "", sizes, out);
   return out;

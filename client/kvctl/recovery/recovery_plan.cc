@@ -86,9 +86,9 @@ std::string DescribeAbsent(const Process& process) {
   const std::string& name = process.name();
   if (!process.has_node_status()) return fmt::format("{} ({})", name, process.error());
   const kvd::v1::NodeStatusResponse& status = process.node_status();
-  if (status.recovery().unreadable()) return name + " (its disk cannot be read now)";
+  if (status.recovery().unreadable()) return name + " (its disk is currently unreadable)";
   if (status.recovery().has_restored_backup()) return name + " (its disk holds a restored backup)";
-  if (status.recovery().log_corrupt()) return name + " (its disk is damaged)";
+  if (status.recovery().log_corrupt()) return name + " (its disk is corrupt)";
   if (status.state() == kvd::v1::STATE_BLANK || status.state() == kvd::v1::STATE_PROMISED)
     return name + " (its disk is blank)";
   if (status.state() != kvd::v1::STATE_MEMBER) {
@@ -96,7 +96,7 @@ std::string DescribeAbsent(const Process& process) {
         absl::StrReplaceAll(kvd::v1::State_Name(status.state()), {{"STATE_", ""}});
     return fmt::format("{} ({}; see its log)", name, state);
   }
-  return name + (status.has_log() ? " (runs with another disk)" : " (is starting)");
+  return name + (status.has_log() ? " (running with a different disk)" : " (starting)");
 }
 
 // Returns the arguments of `kvctl backup restore` or `verify` for the newest state of `backup`.
@@ -121,7 +121,7 @@ class RecoveryPlanner {
           "the backup has forked: timeline {0:x} (revision {1}) {2}. Check it with \"kvctl backup "
           "history\" and --cluster-id {0:x}",
           backup.cluster_id(), backup.log().revision(),
-          backup.foreign() ? "has another history than these disks"
+          backup.foreign() ? "has a different history from these disks"
                            : "may have your newest data, or that of a copy");
     }
     std::set<uint64_t> clusters;
@@ -129,7 +129,7 @@ class RecoveryPlanner {
     const auto superseded = std::ranges::find_if(
         disks_, [](const Disk* disk) { return disk->recovery().superseded_by() != 0; });
     if (MustWaitForUnreadableDisks()) {
-      plan_.verdict = "some disks cannot be read now, so it is unknown where the newest data is";
+      plan_.verdict = "cannot locate the newest data, because some disks are currently unreadable";
     } else if (disks_.empty()) {
       PlanWithoutDisks();
     } else if (superseded != disks_.end()) {
@@ -193,7 +193,7 @@ class RecoveryPlanner {
 
   std::string DescribeCluster(uint64_t id) const {
     const Disk* newest = NewestDisk(facts_, id);
-    if (newest == nullptr) return fmt::format("cluster {:x} (no member answers)", id);
+    if (newest == nullptr) return fmt::format("cluster {:x} (no member responds)", id);
     return fmt::format("cluster {:x} ({}; revision {})", id, fmt::join(NamesIn(id), ", "),
                        newest->log().revision());
   }
@@ -221,15 +221,15 @@ class RecoveryPlanner {
     }
     if (names.empty()) return false;
     Step(
-        "first check the disks of {}. kvd reads them again, and goes on by itself if their errors "
-        "pass. Take further steps only if the errors stay for minutes",
+        "first check the disks of {}. kvd retries the reads and resumes automatically if the "
+        "errors are transient. Continue only if they persist for several minutes",
         fmt::join(names, ", "));
     if (!unknown || WorkingLeader() != 0) return false;
     Step(
-        "if the errors of a disk stay, stop its member, and copy its readable files to a new disk. "
-        "Start it there, and ask for a new plan. Keep the old disk");
+        "if a disk's errors persist, stop its member and copy the readable files to a new disk. "
+        "Start the member there and rerun this command. Keep the old disk");
     if (disks_.empty())
-      Step("if no disk can be saved, restore a backup as docs/operate/backup.md says");
+      Step("if no disk can be salvaged, restore a backup (see docs/operate/backup.md)");
     return true;
   }
 
@@ -239,11 +239,12 @@ class RecoveryPlanner {
       return process.node_status().recovery().has_restored_backup();
     });
     if (unknown.empty()) {
-      plan_.verdict = "all processes answer, but none is a member of a cluster";
-      Step("run \"kvctl status\", which shows what each process waits for");
+      plan_.verdict = "all processes respond, but none is a member of a cluster";
+      Step("run \"kvctl status\" to see what each process is waiting for");
     } else {
-      plan_.verdict = restores ? "a backup is restored, and waits until all listed members are up"
-                               : "none of the processes that answer has data";
+      plan_.verdict = restores ? "a backup has been restored, and the cluster is waiting for all "
+                                 "listed members to start"
+                               : "none of the responding processes has data";
       Step("start the others, which may have data: {}", fmt::join(unknown, ", "));
       if (!restores && !on_kubernetes()) {
         Step("do not start them with empty data directories, unless you want a new, empty cluster");
@@ -260,13 +261,17 @@ class RecoveryPlanner {
   }
 
   void AddChoiceOfBackups(const std::vector<Backup>& candidates) {
-    plan_.loss = "writes after the end of the chosen backup, and those that only the others have";
+    plan_.loss =
+        "writes after the end of the chosen backup, and writes that exist only in the other "
+        "backups";
     Step(
-        "if all disks are lost, choose one of these backups, which don't form one history. A "
-        "restore drill has a higher revision than the cluster that it copied, so don't go by that; "
-        "\"kvctl backup history\" with --cluster-id shows what each cluster wrote");
+        "if all disks are lost, choose one of these backups, whose histories have diverged. Don't "
+        "choose by revision, because a restore drill has a higher revision than the cluster it "
+        "copied; \"kvctl backup history\" with --cluster-id shows what each cluster wrote");
     if (on_kubernetes())
-      Step("\"kvctl status\" names the cluster that these pods ran; \"forget\" takes only that ID");
+      Step(
+          "\"kvctl status\" shows which cluster these pods belonged to; \"forget\" accepts only "
+          "that ID");
     for (const Backup& backup : candidates) {
       Choice(fmt::format("to keep {}:", recovery::DescribeBackup(backup)));
       AddRestore(backup, backup.cluster_id());
@@ -285,13 +290,13 @@ class RecoveryPlanner {
         "the history has forked: {} has replaced {}, which may have further writes and has stopped "
         "serving",
         DescribeCluster(successor), DescribeCluster(old));
-    plan_.loss = "the writes that only the other history has; its data directories keep them";
+    plan_.loss = "writes that exist only in the other history; they remain in its data directories";
     Step("choose one history, because kvd cannot merge them");
     Choice(fmt::format("either keep cluster {:x}:", successor));
     if (const Disk* kept = NewestDisk(facts_, successor)) {
       AddGiveUp(old);
       if (kept->leader_id() == 0)
-        Step("cluster {:x} reports no leader, so ask for a new plan first", successor);
+        Step("cluster {:x} reports no leader, so rerun this command first", successor);
       AddRejoin();
     } else {
       // No member of the successor cluster responds. Have the operator find one before wiping the
@@ -306,12 +311,12 @@ class RecoveryPlanner {
           "them",
           successor);
     } else {
-      Step("make sure that the members of cluster {:x} are switched off", successor);
+      Step("make sure that the members of cluster {:x} are shut down", successor);
     }
     if (const Backup* backup = NewerBackup(facts_, best)) return AddRestore(*backup, successor);
     AddForceNewCluster(best, successor);
     if (answers) {
-      Step("wait until {} serves, and cluster {:x} has stopped serving", best.name(), successor);
+      Step("wait until {} is serving and cluster {:x} has stopped serving", best.name(), successor);
       AddGiveUp(successor);
     }
     AddRejoin();
@@ -321,7 +326,7 @@ class RecoveryPlanner {
   // the cluster that replaced it is known only from its backup, `successor`.
   void PlanOldDisks(const Disk& best, const Backup& successor) {
     plan_.verdict = fmt::format(
-        "{} was given up before; the backup has its successor, cluster {:x} (revision {})",
+        "{} was abandoned earlier; the backup contains its successor, cluster {:x} (revision {})",
         DescribeCluster(best.cluster_id()), successor.cluster_id(), successor.log().revision());
     const Position kept = KeptOf(*FindAncestor(successor.ancestors(), best.cluster_id()));
     const Backup* own = NewerBackup(facts_, best);
@@ -332,14 +337,14 @@ class RecoveryPlanner {
       plan_.loss = fmt::format("writes after revision {}", successor.log().revision());
       return AddFindSuccessor(successor.cluster_id(), &successor);
     }
-    plan_.loss = "the writes that only the other history has";
+    plan_.loss = "writes that exist only in the other history";
     Step(
         "choose one history, because {} may have writes that the successor lacks",
         disk_has_more ? best.name() : fmt::format("the backup of cluster {:x}", best.cluster_id()));
     Choice(fmt::format("either keep cluster {:x}:", successor.cluster_id()));
     AddFindSuccessor(successor.cluster_id(), &successor);
     Choice(fmt::format("or keep cluster {:x}:", best.cluster_id()));
-    Step("make sure that the members that do not answer are switched off");
+    Step("make sure that the unreachable members are shut down");
     if (IsQuorum(best, [this](MemberId id) { return HasIntactDisk(id); })) {
       return Step(
           "move the folder {:016x} out of the backup, and start the other members with empty data "
@@ -352,7 +357,7 @@ class RecoveryPlanner {
   }
 
   void AddFindSuccessor(uint64_t successor, const Backup* backup) {
-    Step("if a disk of cluster {:x} still exists, start its member, and ask for a new plan",
+    Step("if a disk of cluster {:x} still exists, start its member and rerun this command",
          successor);
     if (backup == nullptr)
       return Step("otherwise it cannot be kept, because no backup of it was found");
@@ -366,7 +371,7 @@ class RecoveryPlanner {
     for (const uint64_t id : clusters) described.push_back(DescribeCluster(id));
     plan_.verdict = fmt::format("the processes belong to different clusters: {}",
                                 fmt::join(described, " and "));
-    Step("if an endpoint belongs to an unrelated cluster, ask again without it");
+    Step("if an endpoint belongs to an unrelated cluster, rerun this command without it");
     Step(
         "otherwise choose one cluster, because kvd cannot merge them; save the data of the others "
         "with \"kvctl snapshot save\"");
@@ -380,13 +385,13 @@ class RecoveryPlanner {
     const bool all_corrupt = std::ranges::all_of(disks_, is_corrupt);
     if (all_corrupt && best.recovery().only_bad_values()) {
       Step(
-          "some values are damaged. As soon as the cluster has a leader, delete the keys that "
+          "some values are corrupt. As soon as the cluster has a leader, delete the keys that "
           "\"kvctl export --skip-unreadable\" skips, and compact the history");
     } else if (all_corrupt) {
-      plan_.verdict = fmt::format("all members of cluster {:x} that answer have damaged data",
+      plan_.verdict = fmt::format("all responding members of cluster {:x} have corrupt data",
                                   best.cluster_id());
       if (!UnknownDisks().empty()) {
-        Step("if another disk still exists, start its member, and ask for a new plan");
+        Step("if another disk still exists, start its member and rerun this command");
         AddPowerOffWarning();
       }
       return PlanAroundCorruption(best);
@@ -402,9 +407,9 @@ class RecoveryPlanner {
     }
     if (std::ranges::any_of(disks_, &Disk::leader_id)) {
       plan_.verdict =
-          fmt::format("cluster {:x} has a leader, but completes no writes", best.cluster_id());
+          fmt::format("cluster {:x} has a leader, but cannot complete writes", best.cluster_id());
       return Step(
-          "start the members that are down, and check the disks that \"kvctl status\" names");
+          "start the members that are down, and check the disks that \"kvctl status\" reports");
     }
     const auto runs = [&running](MemberId id) { return running.contains(id); };
     const auto count = std::count_if(voters.begin(), voters.end(), runs);
@@ -415,9 +420,9 @@ class RecoveryPlanner {
       AddLaterBackups(best);
       if (voters.size() == 1) {
         return Step(
-            "wait: a single voter first asks the other listed processes whether its disk is an old "
-            "copy. {}",
-            on_kubernetes() ? "If a machine is lost for good, delete its pod"
+            "wait: a single voter first checks with the other listed processes that its disk is "
+            "not an old copy. {}",
+            on_kubernetes() ? "If a machine is permanently lost, delete its pod"
                             : "It waits up to two minutes for those that are down. To avoid that, "
                               "remove them from --join");
       }
@@ -441,8 +446,8 @@ class RecoveryPlanner {
     if (!IsQuorum(best, [this](MemberId id) { return HasIntactDisk(id); }))
       return PlanLostQuorum(best);
     Step(
-        "enough disks exist for a quorum: correct what the halted members report, and restart "
-        "them");
+        "enough disks exist for a quorum: fix the problems that the halted members report, and "
+        "restart them");
   }
 
   void PlanLostQuorum(const Disk& best) {
@@ -451,7 +456,7 @@ class RecoveryPlanner {
     const Position last = LastOf(best);
     const Backup* backup = NewerBackup(facts_, best);
     if (backup == nullptr && details.log_empty() && details.log_corrupt()) {
-      plan_.loss = "all writes that no snapshot has";
+      plan_.loss = "all writes that are not in a snapshot";
       Step("keep the data directory of {}: its writes are in a log that kvd cannot read",
            best.name());
       return Step(
@@ -468,8 +473,9 @@ class RecoveryPlanner {
     const auto [copy, witness] = FindOldCopy(best);
     if (copy == nullptr) {
       Step(
-          "if enough of the missing disks still exist, start their members and stop here: then "
-          "nothing is lost. If a member exits with I/O errors, first wait for them to pass");
+          "if enough of the missing disks still exist, start their members and stop here; no data "
+          "is lost. If a member exits with I/O errors, first wait to see whether they are "
+          "transient");
     }
     AddPowerOffWarning();
     AddLaterBackups(best);
@@ -482,8 +488,8 @@ class RecoveryPlanner {
            revision);
       AddRestore(*backup, best.cluster_id());
       Step(
-          "if the backup is damaged and offers no revision above {}, continue from the disk of {} "
-          "instead; docs/operate/recovery.md says how",
+          "if the backup is corrupt and cannot be restored past revision {}, recover from the disk "
+          "of {} instead (see docs/operate/recovery.md)",
           revision, best.name());
       return;
     }
@@ -501,16 +507,17 @@ class RecoveryPlanner {
                      : fmt::format("nothing: every majority includes {}",
                                    disks_.size() == 1 ? best.name() : "a running member");
     if (details.log_corrupt()) {
-      plan_.loss = fmt::format("writes after entry {}, which the damaged disk of {} may have had",
-                               last.index, best.name());
+      plan_.loss =
+          fmt::format("writes after entry {}, which may have been on the corrupt disk of {}",
+                      last.index, best.name());
       Step("copy the data directory of {}, because the next step replaces its files", best.name());
     }
-    Step("create a new cluster from {}, which has the newest data that could be reached:",
-         best.name());
+    Step("create a new cluster from {}, which has the newest reachable data:", best.name());
     AddForceNewCluster(best, best.cluster_id(), details.log_corrupt() ? kDiscardNewer : "");
     for (const Disk* disk : disks_) {
       if (disk == &best || !disk->recovery().log_corrupt()) continue;
-      Step("when {} serves, stop {}, and move its data directory away", best.name(), disk->name());
+      Step("once {} is serving, stop {}, and move its data directory away", best.name(),
+           disk->name());
     }
     AddRejoin();
   }
@@ -520,8 +527,9 @@ class RecoveryPlanner {
   void AddChoiceOfTimelines(const Disk& best) {
     for (const Backup& timeline : facts_.backups()) {
       if (timeline.foreign() || !IsNewerTimeline(facts_, timeline, best)) continue;
-      Choice(fmt::format("if timeline {:x} has your writes, restore it, and stop there:",
-                         timeline.cluster_id()));
+      Choice(
+          fmt::format("if timeline {:x} has your writes, restore it and skip the remaining steps:",
+                      timeline.cluster_id()));
       AddRestore(timeline, best.cluster_id());
     }
     const bool added_choice = !indent_.empty();
@@ -553,7 +561,7 @@ class RecoveryPlanner {
         "the history of cluster {:x} may have forked: its only voter, {}, has started from an old "
         "copy of its disk, which lacks acknowledged writes that {} has",
         copy.cluster_id(), copy.name(), witness.name());
-    plan_.loss = "the writes that only the other history has";
+    plan_.loss = "writes that exist only in the other history";
     Step("copy the data directories of {} and {}, because kvd cannot merge two histories",
          copy.name(), witness.name());
     const auto keep = [&](const Disk& disk) {
@@ -564,8 +572,9 @@ class RecoveryPlanner {
     Choice(fmt::format("either keep {}, and lose any writes that {} accepted on the old copy:",
                        witness.name(), copy.name()));
     keep(witness);
-    Choice(fmt::format("or keep {}, and lose the writes since the copy was made that only {} has:",
-                       copy.name(), witness.name()));
+    Choice(fmt::format(
+        "or keep {}, and lose the writes that only {} has from after the copy was made:",
+        copy.name(), witness.name()));
     keep(copy);
   }
 
@@ -575,16 +584,15 @@ class RecoveryPlanner {
     std::erase_if(corrupt, [](const Disk* disk) { return !disk->recovery().state_corrupt(); });
     std::ranges::sort(corrupt, {}, [](const Disk* disk) { return disk->log().revision(); });
     Step(
-        "stop the writes of the clients, and save the readable keys of each member that still "
-        "serves:");
+        "stop client writes, and export the readable keys from each member that is still serving:");
     for (const Disk* disk : corrupt) {
       Step("kvctl --endpoints {} export --skip-unreadable > {}",
            ShellQuoted(fmt::format("{}", fmt::join(disk->client_urls(), ","))),
            ShellQuoted(disk->name() + ".jsonl"));
     }
     Step(
-        "then restart one of them, because a start rewrites some small files; if \"kvctl status\" "
-        "soon shows no damage, stop here");
+        "then restart one of them, because a restart rewrites some small files; if \"kvctl "
+        "status\" soon shows no corruption, stop here");
     Facts intact;
     for (const Process& process : facts_.processes()) {
       if (!process.node_status().recovery().state_corrupt()) *intact.add_processes() = process;
@@ -605,13 +613,13 @@ class RecoveryPlanner {
           "without a snapshot: the unreadable keys, and all users, roles, leases and history";
       Step("stop all members, and move their data directories away");
       Step(
-          "if you have a snapshot that is new enough, restore it as docs/operate/backup.md says, "
-          "and stop here");
+          "if you have a recent enough snapshot, restore it (see docs/operate/backup.md) and stop "
+          "here");
       Step("otherwise start a new cluster; if the old one had users, create and enable them first");
       Step(
           "run \"kvctl import FILE\" for each export, in the order above; an older export may "
           "bring back deleted keys");
-      return Step("restart all clients, because the revisions begin again at 1");
+      return Step("restart all clients, because revisions start over at 1");
     }
     plan_.loss =
         fmt::format("writes after entry {}, unless an export has them", LastOf(*disk).index);
@@ -622,9 +630,9 @@ class RecoveryPlanner {
 
   void AddPowerOffWarning() {
     Step(
-        "otherwise make sure first that the members that do not answer are switched off. kvd "
-        "cannot tell a dead member from one that is cut off. If they still run, two clusters will "
-        "accept writes");
+        "otherwise, first make sure that the unreachable members are shut down. kvd cannot tell a "
+        "dead member from a partitioned one, and if they are still running, two clusters will "
+        "accept writes (split brain)");
   }
 
   // Warns of backups that may have writes that the cluster of `disk` lacks: those of a predecessor
@@ -653,8 +661,8 @@ class RecoveryPlanner {
       if (FindAncestor(ancestors, backup.cluster_id()) != nullptr) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
-          "newest data, restore it with --cluster-id {0:x} as docs/operate/backup.md says, and "
-          "stop here",
+          "newest data, restore it with --cluster-id {0:x} (see docs/operate/backup.md) and stop "
+          "here",
           backup.cluster_id(), backup.log().revision());
     }
   }
@@ -676,10 +684,9 @@ class RecoveryPlanner {
   }
 
   void AddRejoin() {
-    if (on_kubernetes()) return Step("the other pods then join by themselves");
+    if (on_kubernetes()) return Step("the other pods then join automatically");
     if (deployment_.discovers()) {
-      return Step(
-          "then start the other members, which join by themselves; start one again if it exits");
+      return Step("then start the other members, which join automatically; restart any that exit");
     }
     Step(
         "then add each other member with \"kvctl member add NAME --peer-urls=URL\", move its data "
@@ -713,7 +720,7 @@ class RecoveryPlanner {
     const std::string& pod_namespace = deployment_.kubernetes_namespace();
     if (!disks_.empty()) {
       Step(
-          "the next commands take the volumes from the pods, so check the backup first, and go on "
+          "the next commands detach the pods' volumes, so verify the backup first, and continue "
           "only if that succeeds:");
       Step("kubectl -n {} exec {} -- kvctl backup verify {} --scratch-dir {}", pod_namespace,
            facts_.self().name(), RestoreArguments(backup), ShellQuoted(deployment_.data_dir()));
@@ -742,7 +749,7 @@ class RecoveryPlanner {
       pods_to_delete += " " + disk->name();
     }
     if (!pods_to_delete.empty()) Step("kubectl -n {} delete pod{}", pod_namespace, pods_to_delete);
-    Step("repeat the next command until all pods run and it succeeds:");
+    Step("repeat the next command until all pods are running and it succeeds:");
     AddForget(facts_.self().name(), current);
   }
 

@@ -58,8 +58,8 @@ void PrintDiff(const std::string& before, const std::string& after, size_t margi
   for (size_t i = 0; i < lines.size(); ++i) {
     // If only one line is left, print it, because the note would take up a line too.
     if (i == lines_max && i + 1 < lines.size()) {
-      return Print(
-          fmt::format("{}  ({} more lines; `kvctl diff` shows all)\n", indent, lines.size() - i));
+      return Print(fmt::format("{}  ({} more lines; use `kvctl diff` to see all)\n", indent,
+                               lines.size() - i));
     }
     const char sign = lines[i][0];
     Colour colour = Colour::kNone;

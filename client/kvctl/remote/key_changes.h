@@ -34,7 +34,7 @@ absl::Status VisitChanges(client::RpcClient* client, const client::CallOptions& 
                           etcdserverpb::RangeRequest range, int64_t before, int64_t after,
                           absl::FunctionRef<absl::Status(const KeyChange&)> visit);
 
-// Prints a coloured diff of two values, indented by `margin` spaces, up to `lines_max` lines.
+// Prints a colored diff of two values, indented by `margin` spaces, up to `lines_max` lines.
 void PrintDiff(const std::string& before, const std::string& after, size_t margin,
                size_t lines_max = SIZE_MAX);
 

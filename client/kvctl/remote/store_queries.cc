@@ -61,7 +61,8 @@ absl::StatusOr<int64_t> StoreQueries::CompactedRevision(const std::string& key) 
   const std::jthread timeout = RunEvery(call_.timeout, [&watcher] { watcher.Cancel(); });
   const std::optional<pb::WatchResponse> response = watcher.Next();
   if (response && response->compact_revision() > 0) return response->compact_revision();
-  return absl::UnavailableError("the store has not told its compacted revision in time");
+  return absl::UnavailableError(
+      "timed out waiting for the server to report its compacted revision");
 }
 
 absl::StatusOr<StoreQueries::Ttls> StoreQueries::Leases() const {

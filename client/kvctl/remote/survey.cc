@@ -253,7 +253,7 @@ std::string WaitReasons(const kvd::v1::NodeStatusResponse& node_status) {
   std::string text;
   for (const std::string& wait : node_status.waits()) text += (text.empty() ? "" : "; ") + wait;
   const bool halted = node_status.state() == kvd::v1::STATE_HALTED;
-  return text.empty() || halted ? text : "waits for: " + text;
+  return text.empty() || halted ? text : "waiting for: " + text;
 }
 
 uint64_t Lag(const ClusterSurvey& cluster, const pb::StatusResponse& status) {

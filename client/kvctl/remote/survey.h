@@ -44,7 +44,7 @@ struct ClusterSurvey {
   // The response to the ClusterStatus RPC, which the web console also shows. It is Unimplemented if
   // none of the endpoints is a kvd that serves clients.
   absl::StatusOr<kvd::v1::ClusterStatusResponse> diagnosis = absl::UnimplementedError(
-      "no endpoint is a member of kvd that serves clients; see `kvctl status`");
+      "none of the endpoints is a kvd member that is serving clients; see `kvctl status`");
 };
 
 // Queries each endpoint for its own status, leaving `diagnosis` and `voters` unset.

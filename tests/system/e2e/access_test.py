@@ -42,7 +42,7 @@ def test_one_command_adds_an_application(root):
     assert "already exists" in add("ann", "/ann/")
     assert "--prefix is empty" in add("all", "")
     assert "cannot be limited" in add("root", "/root/")
-    advice = re.search("other permissions.*`.* (role delete .*)`", add("shop", "/other/")).group(1)
+    advice = re.search("different permissions.*`.* (role delete .*)`", add("shop", "/other/")).group(1)
     assert root.do("Auth/AuthStatus").authRevision == before
     kvctl(AS_ROOT, *shlex.split(advice))
     assert add("shop", "/other/") == ""

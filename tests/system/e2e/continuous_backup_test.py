@@ -581,7 +581,7 @@ def test_a_damaged_segment_is_a_hole_until_it_is_put_back(uploader):
     good = segment.read_bytes()
     for bad in b"", good[:-1]:
         segment.write_bytes(bad)
-        uploader.await_status(rf"back to \S+ \(revision {last}, after a hole.*the backup has a hole")
+        uploader.await_status(rf"back to \S+ \(revision {last}, after a gap.*the backup has a hole")
         await_metric(uploader.member, "has_gap", 1)
         assert [chain["to_revision"] for chain in chains(uploader.source[0])] == [lost - 1, last]
         assert "b" in exported(*uploader.source)

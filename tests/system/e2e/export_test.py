@@ -83,7 +83,10 @@ class Tables:
         gaps = [list(map(ast.literal_eval, gap)) for gap in re.findall('from (".*") to before (".*")', done.stderr)]
         with JsonClient(self.member.endpoint) as client:
             for key in lost:
-                assert f'the key "{key}"' in done.stderr or any(first <= key < end for first, end in gaps), (key, gaps)
+                assert f'skipped key "{key}"' in done.stderr or any(first <= key < end for first, end in gaps), (
+                    key,
+                    gaps,
+                )
                 read = json.load(
                     client.ask("/v3/kv/range", {"key": b64(key), "serializable": True, "revision": revision})
                 )

@@ -119,6 +119,6 @@ def test_an_import_survives_killed_leaders_and_a_paused_follower(new_cluster, st
         assert sum(versions) == answer["header"]["revision"] - 1
         revisions = {kv["mod_revision"] for _, kv in pairs.values()}
         assert len(revisions) == len(pairs), "two keys share a revision"
-        repeated = int(re.search(r"(\d+) puts sent again", output).group(1))
+        repeated = int(re.search(r"(\d+) puts retried", output).group(1))
         assert sum(versions) - len(pairs) <= repeated
     assert len(set(cluster.hashes())) == 1

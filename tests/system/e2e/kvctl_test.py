@@ -274,8 +274,8 @@ def test_history_and_revert_know_the_compacted_revision(session):
 
     assert session.objects("compaction", revisions[1]) == [{"compacted_revision": revisions[1]}]
     history = session.out("history", "/h/k")
-    assert f"removed the history before revision {revisions[1]}" in history
-    assert 'oldest version left: "b"' in history
+    assert f"history before revision {revisions[1]}" in history
+    assert 'oldest retained: "b"' in history
     assert '"a"' not in history
     error = session.run_kvctl("revert", "/h/", "--prefix", "--rev", revisions[0], code=1).stderr
     assert f"the oldest one left is {revisions[1]}" in error
@@ -434,8 +434,8 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
             text = cli.shown(*command, columns=columns).text
             table = [line for line in text.splitlines() if not line.startswith("Warning")]
             assert max(map(len, table[:5])) <= columns, text
-            assert "not fit" in text
-        assert "not fit" not in cli.shown(*command, columns=400).text + cli.out(*command)
+            assert "hidden; use -w json" in text
+        assert "hidden; use -w json" not in cli.shown(*command, columns=400).text + cli.out(*command)
     assert re.search(rf"NAME .*ROLE .*LAG .*VERSION\n.* m1 .* {version}\n", cli.shown("status").text)
 
     leader = cluster.leader()
@@ -449,13 +449,13 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     cluster.members[0].kill()
     await_condition(
         "a leader of the other two",
-        lambda: "all members that answered agree" in cli.run_kvctl("check", "cluster", code=1).stdout,
+        lambda: "all members that responded agree" in cli.run_kvctl("check", "cluster", code=1).stdout,
     )
     cluster.members[1].kill()
     await_condition("no leader", lambda: not cluster.members[2].status().get("leader"))
     assert "\nm1: Connection refused\n" in cli.shown("status", code=5).text
     # kvctl cannot tell this from a partition in which m1 and m2 have a leader.
-    assert "the members that answered have no leader" in cli.run_kvctl("status", code=5).stderr
+    assert "the members that responded have no leader" in cli.run_kvctl("status", code=5).stderr
     no_leader = "no leader found: 1 of 3 members answers; see `kvctl status`"
 
     def expect_no_leader(*command, **options):
@@ -515,7 +515,7 @@ def test_changes_that_cannot_be_undone_need_a_yes(cli, new_cluster):
     name = f"cluster {added['header']['cluster_id']:x} at {cluster.endpoints}? [y/N]"
     assert "Remove member m1 (" in cli.shown("member", "remove", "m1", answer="", code=1).text
     for parent in "recover", "cluster":  # Members that run 0.3.0 print the old name.
-        assert "Give up cluster 1f" in cli.shown(parent, "forget", "1f", answer="n", code=1).text
+        assert "Abandon cluster 1f" in cli.shown(parent, "forget", "1f", answer="n", code=1).text
     for command in ["compaction", revision], ["member", "remove", f"{added['member']['ID']:x}"]:
         assert name in cli.shown(*command, answer="n", code=1).text
         cli.shown(*command, answer="y")
@@ -630,7 +630,7 @@ def test_slips_are_rejected_before_connecting(cli):
 def test_defrag_explains_itself_on_a_terminal(cli, new_cluster):
     cli.use(new_cluster(1).start())
     cli.put({"k": "x" * 50_000})
-    assert re.search(r"(?s)^Finished defrag.*by itself.*In use: 50 kB of .*NOSPACE", cli.shown("defrag").text)
+    assert re.search(r"(?s)^Finished defrag.*automatically.*In use: 50 kB of .*NOSPACE", cli.shown("defrag").text)
     assert re.search(r"^Finished defragmenting[^\n]*\n$", cli.out("defrag"))
 
 

@@ -27,7 +27,7 @@ def test_the_highest_priority_leads_and_move_leader_says_so(new_cluster):
     m1, m2, _ = cluster.members
     await_leader(cluster, m2)
     reason = "because m2 has a higher leader priority (2) than m1 (0)"
-    warning = f"m1 will hand the leadership over again, {reason}"
+    warning = f"m1 will transfer leadership again, {reason}"
     await_condition("the warning", lambda: warning in cluster.kvctl("move-leader", "m1", check=False).stderr)
     await_leader(cluster, m2)
     # On a busy machine, m2 can be slow for a moment. Then the leadership reaches it through m3, or would leave it.

@@ -53,7 +53,7 @@ def test_a_user_can_neither_guess_nor_list_the_leases_of_others(root):
     in_console = {lease.id: lease.owner for lease in bob.do("/kvd.v1.Browse/Leases").leases}
     assert in_console == {**dict.fromkeys(of_bob, b"bob"), without_owner[1]: b""}
     revoked = root.member.cluster.kvctl(ROOT, "lease", "revoke", "--owner=bob")
-    assert "skips the leases without an owner (3 now)" in revoked.stderr
+    assert "no owner (currently 3)" in revoked.stderr
 
 
 def test_users_share_a_lease_and_a_lock_names_its_owner(root):

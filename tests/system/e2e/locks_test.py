@@ -25,9 +25,9 @@ def test_a_lost_lock_is_reported(new_cluster):
         script = f"{' '.join(command)} {loss}"
         done = cluster.kvctl("lock", "job", "--", "sh", "-c", script, check=False)
         assert done.returncode == 1
-        assert "was lost while the program ran" in done.stderr
+        assert "was lost while the program was running" in done.stderr
         with Terminal([*command, "lock", "job", "--", "sh", "-c", f"{script}; read line; exit 7"]) as running:
-            running.expect("the program still runs")
+            running.expect("the program is still running")
             running.type("\n")
             assert running.finish().code == 7
     for arguments in ["lock", "door"], ["elect", "boss", "me"]:

@@ -137,7 +137,7 @@ def test_no_older_disk_is_chosen_while_the_newer_ones_are_unreadable(new_cluster
     assert behind.await_exit() == 1
     behind.start()
     plan = await_condition("a plan", lambda: cluster.kvctl("recover", "plan", check=False).stdout)
-    assert "it is unknown where the newest data is" in plan
+    assert "cannot locate the newest data" in plan
     assert "--force" not in plan
     for member in others:
         for fault in faults:
@@ -181,7 +181,7 @@ def test_the_plan_notices_a_leader_that_commits_nothing(new_cluster):
 
     def verdict():
         plan = cluster.kvctl("recover", "plan", check=False).stdout
-        return "completes no writes" in plan or "can elect a leader" in plan
+        return "cannot complete writes" in plan or "can elect a leader" in plan
 
     await_condition("the verdict", verdict)
     for disk in disks.values():

@@ -173,7 +173,7 @@ def test_the_key_changes_without_a_restart(peers):
     await_condition(
         "the removal, with its advice",
         lambda: (
-            "change the key"
+            "rotate the secret"
             in peers.cluster.kvctl("member", "remove", last, endpoints=peers.members[0].endpoint, check=False).stderr
         ),
     )

@@ -161,14 +161,14 @@ def test_pods_get_advice_on_nodes_and_on_values_that_the_chart_has(folder):
     with pods:
         pods.await_members()
         found = advice(pods)
-    assert found["machines"].startswith("2 voters run on the node a.example;")
+    assert found["machines"].startswith("2 voters run on node a.example;")
     values = yaml.safe_load((ROOT / "helm/kvd/values.yaml").read_text())
     template = (ROOT / "helm/kvd/templates/_config.tpl").read_text()
     free_flags = re.search(r'(?s)define "kvd.freeSettings".*?(\[.*?\])', template)[1]
     for topic in "voters", "machines", "peers", "login", "compaction", "backup", "backup-key", "tls":
         assert "--" not in found[topic]
         group = values | {"config": yaml.safe_load(free_flags)}
-        for key in re.search(r"the chart's value ([\w.-]+)", found[topic])[1].split("."):
+        for key in re.search(r"the Helm value ([\w.-]+)", found[topic])[1].split("."):
             assert key in group, found[topic]
             group = group[key] if isinstance(group, dict) else None
 
@@ -182,7 +182,7 @@ def test_check_cluster_fails_until_the_backup_works(new_cluster, stack, code):
 
     def fails():
         done = cluster.kvctl("check", "cluster", check=False, timeout="2s")
-        return done.returncode == 1 and re.search(f"FAIL: the backup fails on m1: .*{code}", done.stdout)
+        return done.returncode == 1 and re.search(f"FAIL: the backup is failing on m1: .*{code}", done.stdout)
 
     await_condition("the failure", fails)
     s3.fault = lambda request: None

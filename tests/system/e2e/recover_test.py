@@ -176,7 +176,7 @@ def test_the_plan_asks_every_endpoint(new_cluster):
         await_condition("its start", member.status)
     said = await_plan(cluster.members, "voters")
     assert "restart them with the new list" in said
-    assert f"could not ask: {c.endpoint}" in said
+    assert f"could not query: {c.endpoint}" in said
     assert "--force-new-cluster" not in said
     del cluster.initial_cluster
     for member in a, b:
@@ -281,7 +281,7 @@ def test_an_operator_may_discard_the_newer_backup(loss, new_cluster):
     assert found.await_exit() == 1
     assert f"which has already replaced cluster {old}" in found.log()
     found.start()
-    loss.restore(found, await_plan([found], "was given up before"))
+    loss.restore(found, await_plan([found], "was abandoned earlier"))
     assert keys(found) == ["early", "new"]
 
 
@@ -294,7 +294,7 @@ def test_a_backup_that_hangs_is_named_and_blocks_nothing():
         cluster.flags += flags(f"s3://bucket/p?endpoint=http://127.0.0.1:{mute.getsockname()[1]}")
         last.start()
         said = await_plan([last], "lost its quorum")
-        assert "could not ask: the backup (" in said
+        assert "could not query: the backup (" in said
         last.kill()
         last.start(force_flag(said))
         cluster.await_healthy([last])
@@ -322,7 +322,7 @@ class Fork:
         alone.signal(signal.SIGCONT)
         for member in majority:
             member.await_log("HALTED: .* the history has forked")
-        assert re.search("switched off.* cannot tell a dead member from one that is cut off", said)
+        assert re.search("shut down.* cannot tell a dead member from a partitioned one", said)
         majority[1].kill()
         majority[1].start()
         for member in cluster.members:
@@ -421,7 +421,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         second.start()
         await_status(
             first,
-            rf"{first.endpoint} +m1 .*BLANK.* waits for: m3 "
+            rf"{first.endpoint} +m1 .*BLANK.* waiting for: m3 "
             rf"\(http://127.0.0.1:{third.peer_port}\): \w",
         )
         assert status(first).returncode == 5
@@ -430,7 +430,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         assert "no member serves here: " in refused.stderr
         assert "may have been carried out" not in refused.stderr
         said, asked = plan(second)
-        assert "none of the processes that answer has data" in said
+        assert "none of the responding processes has data" in said
         assert [p["name"] for p in asked["processes"]] == ["m2", "m1", "m3"]
         # No cluster was lost, so there is nothing to forget.
         forget = cluster.kvctl("recover", "forget", "7", endpoints=first.endpoint, check=False)
@@ -467,7 +467,7 @@ def test_a_cluster_continues_from_one_of_three_disks_and_the_old_disks_are_put_a
 
         said, asked = await_condition("a recovery plan", lost)
         assert asked["survivor"] == "m1"
-        assert "lost at worst: writes that the others acknowledged without m1, after entry" in said
+        assert "worst-case data loss: writes that the others acknowledged without m1, after entry" in said
         flag = re.search(r"--force-new-cluster=\S+", said).group(0)
         assert flag == f"--force-new-cluster=m1={before[0]}"
         first.kill()

@@ -268,7 +268,7 @@ def test_a_lagging_standby_is_chosen_while_a_newer_one_is_down(stack, folder, ca
     sites.power_off_east()
     sites.run("ssh west1 systemctl stop kvd")
     host, cluster_id = sites.plan()
-    assert "could not ask: west1" in sites.run(blocks(PAGE, "Fail over")[0])
+    assert "could not query: west1" in sites.run(blocks(PAGE, "Fail over")[0])
     sites.run(sites.force(host, cluster_id))
     sites.await_put("after-failover", host)
     sites.run("ssh west1 systemctl start --no-block kvd")

@@ -174,8 +174,8 @@ def test_a_single_voter_stops_when_a_returning_standby_shows_that_its_disk_was_o
         return "old copy" in said and "--force-new-cluster" in said and said
 
     said = await_condition("the plan", plan)
-    assert "the writes that only the other history has" in said
-    assert "nothing is lost" not in said
+    assert "writes that exist only in the other history" in said
+    assert "no data is lost" not in said
     survivor = cluster.members[kept]
     survivor.stop()
     survivor.start(re.search(rf"--force-new-cluster={survivor.name}\S+", said)[0])

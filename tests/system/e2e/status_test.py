@@ -205,7 +205,7 @@ def test_a_bundle_has_all_members_and_no_secret(new_cluster):
         assert "etcd_server_has_leader" in files[f"{number}-m{number}/metrics.txt"]
 
     files = bundle(cluster, "--user=planted:planted-password", code=7)
-    assert "role root" in files["about.txt"] and "1-m1/settings.json" not in files
+    assert "root role" in files["about.txt"] and "1-m1/settings.json" not in files
     assert "planted" not in str(files)
 
 
@@ -215,7 +215,7 @@ def test_a_bundle_names_what_it_lacks_and_replaces_no_file(new_cluster):
     runtime = cluster.folder / "runtime.yaml"
     runtime.write_text("quota-backend-bytes: 100000000")
     m1.start(f"--runtime-config-file={runtime}")
-    await_status(cluster, "waits for")
+    await_status(cluster, "waiting for")
     runtime.write_text("quota-backend-bytes: 200000000")
     m1.signal(signal.SIGHUP)
     await_condition("the new quota", lambda: "200000000" in bundle(cluster, code=7)["1-m1/settings.json"])

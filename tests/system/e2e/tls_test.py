@@ -99,7 +99,7 @@ def test_only_valid_client_certificates_are_accepted(node):
             "wrong extended key usage",
             "in --cert has the wrong extended key usage",
         ),
-        (node.ca.issue("app.example", "DNS:other.example"), "none of the allowed names", "the log of the server says"),
+        (node.ca.issue("app.example", "DNS:other.example"), "none of the allowed names", "see the server log"),
         (Authority(node.cluster.folder / "other").issue("x"), "unable to get local issuer", "no valid chain"),
         (without_chain, "unable to get local issuer", "no valid chain"),
     )
@@ -403,7 +403,7 @@ def test_probes_are_not_logged_and_a_stalled_handshake_ends(node):
             stalled.recv(1)
     node.member.await_log("failed: timeout")
     assert node.member.log().count("TLS handshake") == 1
-    assert "write https://" in node.cluster.kvctl("get", "k", check=False).stderr
+    assert "with https://" in node.cluster.kvctl("get", "k", check=False).stderr
     node.member.await_log("failed: it does not use TLS")
 
 
@@ -457,7 +457,7 @@ def test_a_doubtful_certificate_is_reported(node):
     node.server = node.ca.issue("wrong", "DNS:db.example", PAST)
     node.server.key.chmod(0o644)
     node.start()
-    assert "certificate of the server is not valid" in node.put().stderr
+    assert "server certificate is not valid" in node.put().stderr
     status = node.cluster.status("--insecure-skip-tls-verify").stderr
     for warning in "is not valid for 127.0.0.1", "certificate expired", "is world-readable":
         assert warning in node.member.log()

@@ -100,7 +100,7 @@ def test_edit_never_overwrites_a_concurrent_change(cluster):
     theirs = f"{BIN / 'kvctl'} --endpoints={cluster.endpoints} put edit/k theirs"
     result, left = edit(cluster, "edit/k", f'{theirs} && echo mine > "$1"')
     assert (result.returncode, left) == (9, ["mine\n"])
-    assert "changed meanwhile" in result.stderr
+    assert "modified concurrently" in result.stderr
     assert pairs(cluster, "edit/k") == {"edit/k": "theirs"}
 
     result, left = edit(cluster, "edit/k", 'echo half > "$1"; exit 1')
@@ -125,7 +125,7 @@ def test_the_error_names_a_wrong_port(cluster):
 def test_the_error_says_what_kvctl_met(cluster, stack):
     member = cluster.members[0]
     silent = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-    plain = "write http:// before the endpoint"
+    plain = "prefix the endpoint with http://"
     for endpoint, words in {
         f"https://{member.endpoint}": plain,
         f"https://127.0.0.1:{member.admin_port}": plain,
@@ -172,7 +172,7 @@ def test_import_warns_if_a_late_put_may_undo_a_later_line(new_cluster):
         await_condition("the first key", lambda: pairs(other))
         follower.signal(signal.SIGSTOP)
         _, said = run.communicate(2 * (json.dumps({"key": b64("k")}) + "\n"), timeout=TIMEOUT)
-    assert 'line 3 has the key "k" of line 2, whose first put got no answer' in said
+    assert 'line 3 repeats the key "k" from line 2' in said
 
 
 @pytest.mark.usefixtures("tolerate_slow_members")  # A slow member would change the advice.

@@ -153,8 +153,8 @@ def test_a_process_that_is_not_a_member_answers_without_a_login():
             result = cluster.kvctl(ROOT, *line.split(), endpoints=first.endpoint, check=False)
             return result.stdout + result.stderr
 
-        await_condition("the status of m1", lambda: "waits for: " in ask("status"))
-        assert "none of the processes that answer has data" in ask("recover plan")
+        await_condition("the status of m1", lambda: "waiting for: " in ask("status"))
+        assert "none of the responding processes has data" in ask("recover plan")
         assert "there is no bootstrap marker" in ask("recover forget 7")
         assert "no member serves here: " in ask("get k --dial-timeout=100ms")
 
@@ -169,11 +169,11 @@ def test_a_process_that_is_not_a_member_needs_the_password_of_root_from_its_file
             result = cluster.kvctl(*line.split(), endpoints=first.endpoint, check=False)
             return result.stdout + result.stderr
 
-        await_condition("the status of m1", lambda: "waits for: " in ask("status"))
+        await_condition("the status of m1", lambda: "waiting for: " in ask("status"))
         assert "cannot check the password of root" in ask("--user=root: recover plan")
         file.write_text("r:s\n")
         for command, answer in (
-            ("recover plan", "none of the processes that answer has data"),
+            ("recover plan", "none of the responding processes has data"),
             ("recover forget 7", "there is no bootstrap marker"),
         ):
             for login, expected in (

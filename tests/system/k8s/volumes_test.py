@@ -153,7 +153,7 @@ def test_recovery_from_one_volume(release, report):
         settle(load)
     assert not load.faults, "; ".join(load.faults)
     lose_volumes(release, ["kvd-0", "kvd-2"])
-    await_said(release, ["kvd-0", "kvd-2"], "waits for")
+    await_said(release, ["kvd-0", "kvd-2"], "waiting for")
     assert kvctl(release.endpoint(), "put", "x", "y", timeout="5s").returncode != 0, "one of three acknowledged a write"
 
     # Asked of a pod that has nothing, and done as it says.
@@ -210,7 +210,7 @@ def test_recovery_from_a_newer_backup(options, report):
             put_in(release, "kvd-0", "/late")
             await_said(release, ["kvd-0"], "all writes")
             lose_volumes(release, ["kvd-0", "kvd-1"])
-            await_said(release, ["kvd-0", "kvd-1"], "waits for")
+            await_said(release, ["kvd-0", "kvd-1"], "waiting for")
         follow(release, await_plan(release, "kvd-0", "newer than the disk of kvd-2"))
         check_keys(release, ["/late"])
         report("three members have the write that only the backup had")

@@ -559,7 +559,7 @@ def test_compare_names_each_difference(folder):
             'role "new": only in the second store',
         ]
         assert re.search(
-            r'^key "x/both".*\nThe stores have 6 differences; --limit=0 shows all', compare("--limit=1").stdout
+            r'^key "x/both".*\nThe stores have 6 differences; use --limit=0 to see all', compare("--limit=1").stdout
         )
         assert compare(f"--rev={revision}").returncode == 0
         assert compare("--prefix=b/").returncode == 0

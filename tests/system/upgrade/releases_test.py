@@ -210,7 +210,7 @@ def test_the_removal_of_the_last_old_member_warns_of_the_end_of_the_rollback(clu
             f"an upgrade that waits for {waits_for}",
             lambda: sorted(upgrade_status(cluster, endpoints=upgraded.endpoint).get("waits_for", [])) == waits_for,
         )
-        assert ("no rollback is possible" in await_condition("the removal", lambda: removal(member)).stderr) == is_last
+        assert ("cannot roll back" in await_condition("the removal", lambda: removal(member)).stderr) == is_last
         assert member.await_exit() == 0
         cluster.members.remove(member)
     assert await_raised(cluster) == version + 1

@@ -398,7 +398,7 @@ def test_a_recovery_can_be_planned_at_each_step_of_an_upgrade(new_cluster):
         def plan():
             endpoints = ",".join(member.endpoint for member in members)
             said = cluster.kvctl("recover", "plan", endpoints=endpoints, check=False).stdout
-            return "needs no recovery" in said and "could not ask" not in said and said
+            return "needs no recovery" in said and "could not " not in said and said
 
         return await_condition("a plan that covers all members", plan)
 

@@ -349,8 +349,8 @@ TEST_CASE("the error says so if the port belongs to another service") {
         std::string::npos);
 
   // As the admin port.
-  CHECK(ErrorOfPut(RawServer("HTTP/1.1 400 Bad Request\r\n\r\n").endpoint())
-            .find("use the client port") != std::string::npos);
+  CHECK(ErrorOfPut(RawServer("HTTP/1.1 400 Bad Request\r\n\r\n").endpoint()).find("client port") !=
+        std::string::npos);
   // As a server that expects TLS.
   CHECK(ErrorOfPut(RawServer("").endpoint()).find("https://") != std::string::npos);
 }

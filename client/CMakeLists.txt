@@ -29,7 +29,7 @@ kv_module(kvctl COLD
        kvctl/commands/history_command.cc kvctl/commands/import_command.cc kvctl/commands/kv_commands.cc
        kvctl/commands/lease_commands.cc kvctl/commands/lock_commands.cc kvctl/commands/maintenance_commands.cc
        kvctl/commands/member_commands.cc kvctl/commands/progress.cc
-       kvctl/commands/production_advice.cc kvctl/commands/put_command.cc kvctl/commands/single_key.cc
+       kvctl/commands/put_command.cc kvctl/commands/single_key.cc
        kvctl/commands/recover_commands.cc kvctl/offline/revert.cc kvctl/commands/status_command.cc
        kvctl/commands/top_command.cc kvctl/commands/txn_command.cc kvctl/commands/user_commands.cc
        kvctl/commands/utility_commands.cc kvctl/commands/watch_command.cc kvctl/offline/backup_command.cc

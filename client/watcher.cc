@@ -10,6 +10,7 @@ namespace {
 
 using Code = absl::StatusCode;
 
+constexpr const char* kWatchPath = "/etcdserverpb.Watch/Watch";
 constexpr absl::Duration kRewatchPauseMin = absl::Milliseconds(25);
 constexpr absl::Duration kRewatchPauseMax = absl::Milliseconds(500);
 // The number of failures in a row that counts as an outage. They take about a second.

@@ -12,7 +12,6 @@
 #include <memory>
 #include <mutex>
 #include <optional>
-#include <string>
 #include <utility>
 
 #include "absl/status/status.h"
@@ -20,8 +19,6 @@
 #include "client/rpc_client.h"
 
 namespace kv::client {
-
-inline constexpr const char* kWatchPath = "/etcdserverpb.Watch/Watch";
 
 // Only one thread may call Next, status and OnOutage; all other functions are thread-safe.
 class Watcher {

@@ -41,7 +41,6 @@ Command CompareCommand();                    // compare
 Command ImportCommand();                     // import
 Command ExportCommand();                     // export
 std::vector<Command> UserCommands();         // auth user role
-std::vector<Command> UtilityCommands();      // version peer-key completion options help
 
 // Returns a hidden stub for an unsupported etcdctl command, which fails with an explanation.
 Command UnsupportedEtcdctlCommand(std::string_view name);

@@ -91,8 +91,6 @@ Outcome ShowHelp(const Arguments& arguments) {
   return kOk;
 }
 
-}  // namespace
-
 std::vector<Command> UtilityCommands() {
   std::vector<Command> commands = {
       {.name = "completion",
@@ -128,6 +126,8 @@ std::vector<Command> UtilityCommands() {
   for (Command& command : commands) command.offline = true;
   return commands;
 }
+
+}  // namespace
 
 Command UnsupportedEtcdctlCommand(std::string_view name) {
   return {

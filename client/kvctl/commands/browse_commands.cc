@@ -25,12 +25,11 @@ struct TreeArguments : Arguments {
 
 Outcome ShowTree(const TreeArguments& arguments) {
   if (arguments.depth < 0) return InvalidArgument("--depth must not be negative");
-  const bool sizes = arguments.sizes;
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
   pb::RangeRequest request = PrefixRequest(prefix);
-  request.set_keys_only(!sizes);
+  request.set_keys_only(!arguments.sizes);
   request.set_revision(arguments.rev);
   Pages pages(session.rpc(), request, session.call_options());
   pages.ShowProgress();
@@ -43,7 +42,8 @@ Outcome ShowTree(const TreeArguments& arguments) {
     tree.Add(key.substr(prefix.size()), key.size() + (*pair)->value().size());
   }
   const std::string root = tree.RemoveLeadingSlash() ? prefix + '/' : prefix;
-  Print(WantsJson(arguments) ? TreeJson(tree, root, sizes) : TreeText(tree, root, sizes));
+  Print(WantsJson(arguments) ? TreeJson(tree, root, arguments.sizes)
+                             : TreeText(tree, root, arguments.sizes));
   if (tree.cut()) {
     Warn(fmt::format(
         "the tree has more than {} lines, so only depth {} is shown; use a longer prefix "

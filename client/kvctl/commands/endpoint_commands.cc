@@ -28,13 +28,8 @@ absl::StatusOr<std::vector<std::string>> EndpointsOf(const EndpointArguments& ar
 std::string AlarmNames(const pb::AlarmResponse& response) {
   std::string names = "Active Alarm(s): ";
   for (const pb::AlarmMember& alarm : response.alarms()) {
-    if (alarm.alarm() == pb::NOSPACE) {
-      names += "NOSPACE ";
-    } else if (alarm.alarm() == pb::CORRUPT) {
-      names += "CORRUPT ";
-    } else {
-      names += "UNKNOWN ";
-    }
+    const bool known = alarm.alarm() == pb::NOSPACE || alarm.alarm() == pb::CORRUPT;
+    names += known ? pb::AlarmType_Name(alarm.alarm()) + " " : "UNKNOWN ";
   }
   return names;
 }

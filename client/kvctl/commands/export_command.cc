@@ -96,8 +96,7 @@ Outcome RunExport(const ExportArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, KeysFrom(ranged));
   request.set_limit(arguments.limit);
   request.set_revision(std::max<int64_t>(0, arguments.rev));
-  const bool skip_unreadable_keys = arguments.skip_unreadable;
-  request.set_serializable(serializable || skip_unreadable_keys);
+  request.set_serializable(serializable || arguments.skip_unreadable);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
   std::optional<Pages> pages(std::in_place, session.rpc(), request, session.call_options());
@@ -107,7 +106,7 @@ Outcome RunExport(const ExportArguments& arguments) {
     if (Message(pair.status()).starts_with(kDiskErrorText)) {
       request.set_revision(pages->revision());
       pages.reset();  // Removes the progress bar.
-      if (skip_unreadable_keys) return ExportReadable(session, request, saved);
+      if (arguments.skip_unreadable) return ExportReadable(session, request, saved);
       return Fail(
           kError,
           Text(pair.status()) +
@@ -115,11 +114,11 @@ Outcome RunExport(const ExportArguments& arguments) {
     }
     RETURN_IF_ERROR(AsGeneralError(pair.status()));
     if (*pair == nullptr) {
-      if (!skip_unreadable_keys && saved == 0 && request.range_end().empty()) {
+      if (!arguments.skip_unreadable && saved == 0 && request.range_end().empty()) {
         pages.reset();  // Removes the progress bar.
         return FailKeyNotFound(session, request.key());
       }
-      if (!skip_unreadable_keys) return kOk;
+      if (!arguments.skip_unreadable) return kOk;
       ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, pages->revision()));
       return stalled ? kPartial : kOk;
     }

@@ -133,8 +133,7 @@ void ExplainNoMatch(const KeyFilter& filter, int64_t keys) {
 
 Outcome FindKeys(const FindArguments& arguments) {
   ASSIGN_OR_RETURN(const KeyFilter filter, FilterFrom(arguments));
-  const int64_t limit = arguments.limit;
-  if (limit < 0) return InvalidArgument("--limit must not be negative");
+  if (arguments.limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = PrefixRequest(filter.prefix);
@@ -145,7 +144,7 @@ Outcome FindKeys(const FindArguments& arguments) {
   Pages pages(session.rpc(), request, session.call_options());
   if (!OutputIsPiped()) pages.ShowProgress();
   int64_t found = 0;
-  while (limit == 0 || found < limit) {
+  while (arguments.limit == 0 || found < arguments.limit) {
     // Flush before fetching another page, because the next match may take a while to find.
     if (pages.ends_page() && !FlushOutput().ok()) return kInputOutput;  // main() reports it.
     const absl::StatusOr<const mvccpb::KeyValue*> pair = pages.Next();

@@ -158,8 +158,7 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
 // Implements `kvctl ttl` with only the etcd API, so that it also works with etcd and older kvd.
 Outcome ShowKeyTtl(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
-  pb::RangeRequest range;
-  range.set_key(arguments.rest[0]);
+  const pb::RangeRequest range = client::RequestFor({arguments.rest[0]});
   const auto found = session.Call(client::kRange, range);
   if (!found.ok()) return Fail(found);
   if (found.response.kvs().empty())

@@ -74,23 +74,19 @@ Outcome ChangeMember(const Arguments& arguments, const Session& session, const M
 // member.
 std::string AddedText(const std::string& name, const pb::MemberAddResponse& response) {
   const pb::Member& added = response.member();
-  std::string cluster;
-  for (const std::string& url : added.peerurls()) {
-    cluster += fmt::format("{}{}={}", cluster.empty() ? "" : ",", name, url);
-  }
+  std::vector<std::string> cluster;
+  for (const std::string& url : added.peerurls()) cluster.push_back(name + "=" + url);
   for (const pb::Member& member : response.members()) {
     // A member without a name has not started yet.
     if (member.id() == added.id() || member.name().empty()) continue;
-    for (const std::string& url : member.peerurls()) {
-      cluster += fmt::format(",{}={}", member.name(), url);
-    }
+    for (const std::string& url : member.peerurls()) cluster.push_back(member.name() + "=" + url);
   }
   return fmt::format(
       "Member {0:16x} added{1} to cluster {2:16x}\n\n{6}_NAME=\"{3}\"\n"
       "{6}_INITIAL_CLUSTER=\"{4}\"\n{6}_INITIAL_ADVERTISE_PEER_URLS=\"{5}\"\n"
       "{6}_INITIAL_CLUSTER_STATE=\"existing\"\n",
       added.id(), added.islearner() ? " as learner" : "", response.header().cluster_id(), name,
-      cluster, fmt::join(added.peerurls(), ","), CalledAsEtcd() ? "ETCD" : "KVD");
+      fmt::join(cluster, ","), fmt::join(added.peerurls(), ","), CalledAsEtcd() ? "ETCD" : "KVD");
 }
 
 struct MemberAddArguments : PeerUrlArguments {

@@ -6,7 +6,7 @@
 #include <sstream>
 
 #include "base/file.h"
-#include "client/kvctl/cli/session.h"
+#include "base/status.h"
 #include "client/kvctl/offline/owner_env.h"
 
 namespace kv::kvctl {

@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include "base/quoting.h"
 #include "client/kvctl/cli/requests.h"
 
 namespace kv::kvctl {

@@ -241,11 +241,10 @@ struct TopArguments : Arguments {
 };
 
 Outcome RunTop(const TopArguments& arguments) {
-  const absl::Duration interval = arguments.interval;
-  if (interval < absl::Milliseconds(100))
+  if (arguments.interval < absl::Milliseconds(100)) {
     return InvalidArgument("--interval must be at least 100ms");
-  const int64_t count = arguments.count;
-  if (count < 0) return InvalidArgument("--count must not be negative");
+  }
+  if (arguments.count < 0) return InvalidArgument("--count must not be negative");
   const std::string& by = arguments.by;
   if (by != "member" && by != "prefix" && by != "client" && by != "quota") {
     return InvalidArgument("--by must be member, prefix, client or quota");
@@ -265,9 +264,9 @@ Outcome RunTop(const TopArguments& arguments) {
     ClearScreen();
     Print(*table);
   }
-  for (int64_t shown = 0; count == 0 || shown < count; ++shown) {
+  for (int64_t shown = 0; arguments.count == 0 || shown < arguments.count; ++shown) {
     FlushOutput().IgnoreError();
-    std::this_thread::sleep_for(absl::ToChronoNanoseconds(interval));
+    std::this_thread::sleep_for(absl::ToChronoNanoseconds(arguments.interval));
     table = refresh();
     const std::string error = Text(table.status());
     const std::string text = table.value_or(json ? JsonLine({{"error", error}}) : error + "\n");

@@ -4,7 +4,7 @@
 #include <cstring>
 #include <nlohmann/json.hpp>
 
-#include "client/kvctl/cli/arguments.h"
+#include "base/status.h"
 #include "client/kvctl/output/go_text.h"
 
 namespace kv::kvctl {

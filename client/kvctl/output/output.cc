@@ -139,10 +139,9 @@ std::optional<std::string> ShowList(const ListText& list, const Style& style) {
       return list.fields;
     case Format::kJson:  // Go prints an empty list as null.
       return list.json.empty() ? "null\n" : fmt::format("[{}]\n", fmt::join(list.json, ","));
-    case Format::kProtobuf:
+    default:
       return std::nullopt;
   }
-  return std::nullopt;
 }
 
 bool WantsExtraTable(const Style& style) {

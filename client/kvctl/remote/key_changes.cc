@@ -2,8 +2,6 @@
 
 #include <fmt/format.h>
 
-#include <utility>
-
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/pages.h"

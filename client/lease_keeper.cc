@@ -62,8 +62,9 @@ absl::Status LeaseKeeper::RenewUntilEnd(const std::stop_token& stop) {
                                          std::string(answer.status.message()));
     }
     const absl::Duration pause = answer.ok() ? std::max(ttl_ / 3, kRenewPauseMin) : kRenewPauseMin;
-    if (timer.wait_for(lock, stop, absl::ToChronoNanoseconds(pause), stopped))
+    if (timer.wait_for(lock, stop, absl::ToChronoNanoseconds(pause), stopped)) {
       return absl::OkStatus();
+    }
   }
 }
 

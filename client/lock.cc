@@ -200,8 +200,9 @@ absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name
   state.thread = std::jthread(
       [&state, watch](const std::stop_token& stop) { state.FollowQueue(watch, stop); });
   if (state.lease_state.Await(options.wait, options.stop, state.held)) return state.Lost();
-  if (options.stop.stop_requested())
+  if (options.stop.stop_requested()) {
     return absl::CancelledError("canceled while waiting for the lock");
+  }
   const std::lock_guard guard(state.lease_state.mutex);
   if (!state.held) return absl::AlreadyExistsError("another client holds the lock " + name);
   return lock;

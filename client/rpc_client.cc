@@ -339,8 +339,9 @@ class RpcClient::Endpoint {
   void Refresh() {
     std::lock_guard lock(channel_mutex_);
     if (Clock::now() < next_reread_ ||
-        channel_->GetState(/*try_to_connect=*/false) == GRPC_CHANNEL_READY)
+        channel_->GetState(/*try_to_connect=*/false) == GRPC_CHANNEL_READY) {
       return;
+    }
     next_reread_ = Clock::now() + kTlsRereadInterval;
     Options now = options_;
     now.ca_pem = Reread(now.ca_file, now.ca_pem);
@@ -441,8 +442,9 @@ struct RpcClient::State {
     std::lock_guard lock(mutex);
     if (!options.token_file.empty() && Clock::now() >= reread_token_at) {
       reread_token_at = Clock::now() + kTokenRereadInterval;
-      if (std::string now = RereadLine(options.token_file, token); CheckToken(now).ok())
+      if (std::string now = RereadLine(options.token_file, token); CheckToken(now).ok()) {
         token = std::move(now);
+      }
     }
     if (!token.empty()) context->AddMetadata("token", token);
     return token;
@@ -831,15 +833,18 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
     // Every call fails over to the other endpoints on its own. So if the first call fails, no
     // endpoint could serve it, and its error is the result. Errors of later calls are ignored.
     const auto done = [race, i](CallResult<std::string> answer) {
-      if (answer.ok() || i == 0)
+      if (answer.ok() || i == 0) {
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
+      }
     };
     const CallOptions remaining{.timeout = absl::FromChrono(deadline - Clock::now())};
     calls.push_back(
         std::make_shared<Attempts>(state_.get(), path, Kind::kRead, request, remaining, done));
     calls.back()->Begin((first + i) % count);
-    if (future.wait_for(Clamp(timeout / static_cast<int64_t>(count))) == std::future_status::ready)
+    if (future.wait_for(Clamp(timeout / static_cast<int64_t>(count))) ==
+        std::future_status::ready) {
       break;
+    }
   }
   CallResult<std::string> answer = future.get();
   for (const auto& call : calls) call->Cancel();

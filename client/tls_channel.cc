@@ -89,8 +89,9 @@ absl::StatusOr<tls::Owned<SSL_CTX>> NewClientContext(const Options& options) {
           .status());
   // Load --cacert, so that OpenSSL completes the client's certificate chain as gRPC does.
   const auto authorities = tls::ParseCertificates({.content = options.ca_pem});
-  if (authorities.ok())
+  if (authorities.ok()) {
     SSL_CTX_set_cert_store(context.get(), tls::TrustOnly(*authorities).release());
+  }
   return context;
 }
 
@@ -107,8 +108,9 @@ Descriptor ConnectAndWait(const Url& server, std::chrono::seconds timeout) {
     for (const int option : {SO_SNDTIMEO, SO_RCVTIMEO}) {
       setsockopt(attempt.get(), SOL_SOCKET, option, &limit, sizeof limit);
     }
-    if (BIO_connect(attempt.get(), BIO_ADDRINFO_address(at), 0) == 1)
+    if (BIO_connect(attempt.get(), BIO_ADDRINFO_address(at), 0) == 1) {
       connected = std::move(attempt);
+    }
   }
   BIO_ADDRINFO_free(addresses);
   return connected;
@@ -171,8 +173,9 @@ std::string DescribeAlert(const Options& options, int alert) {
       tls::VerifyAlone(*client_certificates->front(),
                        {.role = tls::Requirements::Role::kClient, .now = absl::Now()});
   if (fault) return text + ": " + fault.Describe(kClientCertificate);
-  if (alert == SSL_AD_CERTIFICATE_REVOKED)
+  if (alert == SSL_AD_CERTIFICATE_REVOKED) {
     return fmt::format("{}: {} was revoked", text, kClientCertificate);
+  }
   if (alert == SSL_AD_UNKNOWN_CA) {
     return fmt::format("{}: {} has no valid chain to a CA that the server trusts", text,
                        kClientCertificate);

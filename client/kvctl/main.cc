@@ -42,8 +42,9 @@ int Run(std::vector<std::string> words) {
     return kOk;
   }
   if (!CalledAsEtcd()) {
-    if (const absl::Status surplus = CheckNoExtraArguments(*arguments); !surplus.ok())
+    if (const absl::Status surplus = CheckNoExtraArguments(*arguments); !surplus.ok()) {
       return Fail(surplus);
+    }
   }
   if (!arguments->command->offline) {
     const absl::Status status = AddKvctlVariables(*arguments, Warn);

@@ -98,9 +98,10 @@ struct DiffArguments : Arguments {
 };
 
 Outcome ShowDiff(const DiffArguments& arguments) {
-  if (arguments.rest.size() > 1)
+  if (arguments.rest.size() > 1) {
     return InvalidArgument(
         "diff accepts only a prefix; specify the revisions with --rev and --rev2");
+  }
   if (arguments.rev <= 0 || arguments.rev2 < 0) {
     return InvalidArgument(
         "diff requires --rev to be at least 1, and --rev2 must not be negative; use `kvctl history "
@@ -112,8 +113,9 @@ Outcome ShowDiff(const DiffArguments& arguments) {
   range.set_keys_only(keys_only);
   const auto print = [&](const KeyChange& change) {
     const bool exists_in_both = change.before != nullptr && change.after != nullptr;
-    if (exists_in_both && !keys_only && change.before->value() == change.after->value())
+    if (exists_in_both && !keys_only && change.before->value() == change.after->value()) {
       return absl::OkStatus();
+    }
     if (WantsJson(arguments)) {
       Print(ChangeJson(change, keys_only));
     } else {

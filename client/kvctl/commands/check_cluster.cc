@@ -75,8 +75,9 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
       return good;
     };
     if (!expect(member.has_settings(), "unknown",
-                "cannot check the settings of a member that is down"))
+                "cannot check the settings of a member that is down")) {
       continue;
+    }
     const kvd::v1::MemberSettings& settings = member.settings();
     // For a pod, name the Helm value instead of the flag, because the chart sets these flags itself
     // and rejects them in `config`.
@@ -99,8 +100,9 @@ void AdviseOnSettings(const kvd::v1::ClusterStatusResponse& cluster, std::vector
                set("--auto-compaction-retention=1h", "config.auto-compaction-retention=1h") +
                ", unless the client is Kubernetes");
     if (!expect(member.has_backup(), "backup",
-                "there is no continuous backup" + set("--backup-url", "backup.url")))
+                "there is no continuous backup" + set("--backup-url", "backup.url"))) {
       continue;
+    }
     expect(member.backup().encrypted(), "backup-key",
            "the backup is not encrypted" + set("--backup-key-file", "backup.secretName"));
   }

@@ -35,8 +35,9 @@ std::vector<std::string> DifferentFields(const mvccpb::KeyValue& a, const mvccpb
   compare("create revision", a.create_revision(), b.create_revision());
   compare("mod revision", a.mod_revision(), b.mod_revision());
   compare("version", a.version(), b.version());
-  if (a.lease() != b.lease())
+  if (a.lease() != b.lease()) {
     fields.push_back(fmt::format("lease {:x} and {:x}", a.lease(), b.lease()));
+  }
   return fields;
 }
 

@@ -28,8 +28,9 @@ Outcome SaveAndReport(const Arguments& arguments, const Contexts& contexts, std:
 Outcome SetContext(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const std::string name, ContextNameFrom(arguments));
   ASSIGN_OR_RETURN(const Context settings, ContextFrom(arguments));
-  if (settings.empty())
+  if (settings.empty()) {
     return InvalidArgument("context set requires at least one flag to save, such as --endpoints");
+  }
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   Context& context = contexts.by_name[name];
   // The flags of each pair are alternatives, so setting one removes the other from the context.
@@ -46,8 +47,9 @@ Outcome SetContext(const Arguments& arguments) {
     RETURN_IF_ERROR(client::RpcClient::Check(options));
   }
   std::string text = fmt::format("Saved context {} in {}.\n", name, Contexts::Path());
-  if (contexts.current != name)
+  if (contexts.current != name) {
     text += fmt::format("To use it: kvctl context use {}\n", ShellQuoted(name));
+  }
   return SaveAndReport(arguments, contexts, text);
 }
 
@@ -107,8 +109,9 @@ Outcome ShowContext(const Arguments& arguments) {
   if (name.empty()) return Fail(kError, "there is no current context; see `kvctl context list`");
   RETURN_IF_ERROR(contexts.RequireKnown(name));
   std::string text = fmt::format("name: {}\n", name);
-  for (const auto& [flag, value] : contexts.by_name.at(name))
+  for (const auto& [flag, value] : contexts.by_name.at(name)) {
     text += fmt::format("{}: {}\n", flag, value);
+  }
   PrintResult(arguments, text, ContextFields(contexts, name));
   return kOk;
 }

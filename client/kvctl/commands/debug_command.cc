@@ -122,10 +122,12 @@ Outcome WriteBundle(const Arguments& arguments) {
   } else {
     bundle.missing.push_back("the status and events: " + Text(status.status()));
   }
-  if (cluster.voters == 0)
+  if (cluster.voters == 0) {
     bundle.missing.emplace_back("members outside --endpoints: no endpoint sent the member list");
-  for (size_t i = 0; i < cluster.members.size(); ++i)
+  }
+  for (size_t i = 0; i < cluster.members.size(); ++i) {
     AddToBundle(session, cluster.members[i], i + 1, bundle);
+  }
   // Choose the exit code now, because members outside --endpoints don't make the bundle partial.
   const Exit code = bundle.missing.empty() ? kOk : kPartial;
   if (!bundle.not_asked.empty()) {

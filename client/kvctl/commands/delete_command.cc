@@ -128,20 +128,23 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   }
   const bool in_parts = arguments.in_parts;
   int64_t undo_revision = 0;  // The revision before the deletion, or 0 if it is unknown.
-  if (in_parts && Interactive())
+  if (in_parts && Interactive()) {
     undo_revision = StoreQueries(session.rpc(), call).LatestRevision(request.key()).value_or(0);
+  }
   const auto answer = in_parts ? DeleteInParts(session.rpc(), request, call)
                                : session.Call(client::kDeleteRange, request);
   if (!in_parts) undo_revision = answer.response.header().revision() - 1;
   if (answer.ok()) Print(*Show(answer.response, session.style()));
   const int code = answer.ok() ? kOk : Fail(answer);
-  if (answer.response.deleted() > 0 && undo_revision > 0)
+  if (answer.response.deleted() > 0 && undo_revision > 0) {
     PrintUndo(session, arguments, undo_revision);
+  }
   // If a single key was not found, the user may have forgotten --prefix.
   if (!CalledAsEtcd() && answer.ok() && answer.response.deleted() == 0 &&
       request.range_end().empty()) {
-    if (const std::string hint = PrefixHint(session, request.key()); !hint.empty())
+    if (const std::string hint = PrefixHint(session, request.key()); !hint.empty()) {
       Warn(fmt::format("key {} not found. {}", GoQuoted(request.key()), hint));
+    }
   }
   return code;
 }
@@ -154,20 +157,23 @@ struct KvctlDeleteArguments : DeleteCommandArguments {
 Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
                           const pb::DeleteRangeRequest& request, int64_t mod_revision) {
   if (mod_revision < 0) return InvalidArgument("--if-mod-revision must not be negative");
-  if (!request.range_end().empty() || arguments.dry_run)
+  if (!request.range_end().empty() || arguments.dry_run) {
     return InvalidArgument(
         "--if-mod-revision requires a single key and cannot be combined with --dry-run");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
   pb::TxnRequest txn = IfModRevision(request.key(), mod_revision);
   *txn.add_success()->mutable_request_delete_range() = request;
   const auto answer = session.Call(client::kTxn, txn);
   if (!answer.ok()) return Fail(answer);
-  if (!answer.response.succeeded())
+  if (!answer.response.succeeded()) {
     return FailConflict(request.key(), mod_revision, answer.response);
+  }
   pb::DeleteRangeResponse shown;
-  if (answer.response.responses_size() > 0)
+  if (answer.response.responses_size() > 0) {
     shown = answer.response.responses(0).response_delete_range();
+  }
   *shown.mutable_header() = answer.response.header();
   Print(*Show(shown, session.style()));
   return kOk;
@@ -177,15 +183,17 @@ Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
 // two keys and --yes to delete all keys, so that a typo cannot delete far too much.
 Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
-  if (arguments.if_mod_revision)
+  if (arguments.if_mod_revision) {
     return DeleteIfUnchanged(arguments, request, *arguments.if_mod_revision);
+  }
   if (arguments.dry_run) return DeleteKeys(arguments);
   if (arguments.rest.size() > 1 && !arguments.range) {
     return InvalidArgument("del takes one key; add --range to delete all keys from {} up to {}",
                            GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1]));
   }
-  if (arguments.rest[0].empty() && (arguments.prefix || arguments.from_key) && !arguments.yes)
+  if (arguments.rest[0].empty() && (arguments.prefix || arguments.from_key) && !arguments.yes) {
     return InvalidArgument("an empty key selects all keys; add --yes to delete them");
+  }
   return DeleteKeys(arguments);
 }
 

@@ -100,8 +100,9 @@ absl::StatusOr<KeyFilter> FilterFrom(const FindArguments& arguments) {
     filter.has_lease = lease == "any";
   } else if (arguments.lease) {
     filter.lease = ParseNumber<int64_t>(lease, 16);
-    if (!filter.lease)
+    if (!filter.lease) {
       return InvalidArgument("--lease must be a hexadecimal lease ID, any or none");
+    }
   }
   return filter;
 }
@@ -127,8 +128,9 @@ void ExplainNoMatch(const KeyFilter& filter, int64_t keys) {
   const bool has_prefix = !filter.prefix.empty();
   Print(keys == 0 && has_prefix ? fmt::format("No key begins with {}.\n", GoQuoted(filter.prefix))
                                 : fmt::format("No match among {}.\n", CountOfKeys(keys)));
-  if (filter.pattern || (keys == 0 && has_prefix))
+  if (filter.pattern || (keys == 0 && has_prefix)) {
     Print("To find a word anywhere in a key, use the pattern '*word*'.\n");
+  }
 }
 
 Outcome FindKeys(const FindArguments& arguments) {

@@ -79,8 +79,9 @@ class HistoryPrinter {
   }
 
   void PrintText(const mvccpb::KeyValue& now) const {
-    if (!printed_)
+    if (!printed_) {
       Print(fmt::format("{:>8}  {:>7}  {:>7}  CHANGE\n", "REVISION", "VERSION", "SIZE"));
+    }
     if (now.version() == 0) {
       return Print(fmt::format("{:8}  {:>7}  {:>7}  deleted\n", now.mod_revision(), "-", "-"));
     }
@@ -90,16 +91,18 @@ class HistoryPrinter {
                                       : FitsInLine(now.value());
     std::string change = differs ? "changed" : "same value";
     if (!has_predecessor) change = now.version() == 1 ? "created" : "oldest retained";
-    if (fits && differs)
+    if (fits && differs) {
       change = fmt::format("{} -> {}", GoQuoted(previous_->value()), GoQuoted(now.value()));
+    }
     if (fits && !has_predecessor) change += ": " + GoQuoted(now.value());
     if (now.lease() != (has_predecessor ? previous_->lease() : 0)) {
       change += now.lease() == 0 ? ", no lease" : fmt::format(", lease {:016x}", now.lease());
     }
     Print(fmt::format("{:8}  {:7}  {:>7}  {}\n", now.mod_revision(), now.version(),
                       HumanBytes(now.value().size()), change));
-    if (differs && !fits)
+    if (differs && !fits) {
       PrintDiff(previous_->value(), now.value(), kHistoryMargin, kHistoryDiffLinesMax);
+    }
   }
 
   const bool json_;
@@ -202,8 +205,9 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
   const absl::Status status = AddChanges(session, key, *oldest, now, history);
   history.Flush();
   RETURN_IF_ERROR(status);
-  if (!history.printed())
+  if (!history.printed()) {
     PrintResult(arguments, fmt::format("The key {} has no history.\n", GoQuoted(key)), {});
+  }
   return kOk;
 }
 

@@ -159,8 +159,9 @@ class Import {
                       "and may still be applied; check the key once all members are reachable",
                       put->line, GoQuoted(put->key), earlier.mapped()));
     }
-    if (unacknowledged_keys_.empty())
+    if (unacknowledged_keys_.empty()) {
       last_progress_ = Clock::now();  // The timeout starts with the first put in flight.
+    }
     unacknowledged_keys_.insert(put->key);
     unacknowledged_bytes_ += put->key.size() + put->value.size();
     Send(lock, std::move(put));
@@ -240,8 +241,9 @@ class Import {
 
   void DoPeriodicWork(std::unique_lock<std::mutex>& lock) {
     auto now = Clock::now();
-    if (!Stopped() && !unacknowledged_keys_.empty() && now - last_progress_ >= options_.timeout)
+    if (!Stopped() && !unacknowledged_keys_.empty() && now - last_progress_ >= options_.timeout) {
       GiveUp(lock);
+    }
     if (now - last_save_time_ >= kSaveInterval) {
       last_save_time_ = now;
       Save(lock);

@@ -83,8 +83,9 @@ struct GetCommandArguments : GetArguments {
 // Formats the result of a get when the program runs as kvctl rather than as etcdctl.
 std::string GetOutput(const GetCommandArguments& arguments, const pb::RangeResponse& response,
                       Style style, bool single_key) {
-  if (style.format != Format::kSimple && style.format != Format::kTable)
+  if (style.format != Format::kSimple && style.format != Format::kTable) {
     return *Show(response, style);
+  }
   if (arguments.count_only) return fmt::format("{}\n", response.count());
   if (style.format == Format::kTable) return PairsAsTable(response, style, arguments.keys_only);
   if (!single_key || arguments.keys_only || response.kvs().empty()) return *Show(response, style);
@@ -102,8 +103,9 @@ int FailGet(const Session& session, const pb::RangeRequest& request,
   const std::string key = GoQuoted(request.key());
   // The server counts keys before it applies filters such as --min-mod-rev, so a nonzero count
   // means that the key exists but was filtered out.
-  if (response.count() > 0)
+  if (response.count() > 0) {
     return Fail(kKeyNotFound, fmt::format("key {} doesn't match the revision filters", key));
+  }
   if (request.revision() > 0) {
     return Fail(kKeyNotFound,
                 fmt::format("key {} not found at revision {}", key, request.revision()));
@@ -146,8 +148,9 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   const bool single_key = request.range_end().empty();
   Print(GetOutput(arguments, answer.response, style, single_key));
   SuggestDecode(answer.response, style);
-  if (single_key && !arguments.count_only && answer.response.kvs().empty())
+  if (single_key && !arguments.count_only && answer.response.kvs().empty()) {
     return FailGet(session, request, answer.response);
+  }
   if (words.size() == 2 && !single_key && Interactive()) {
     Warn(fmt::format("two arguments select the range from {} up to, but not including, {}",
                      GoQuoted(words[0]), GoQuoted(words[1])));
@@ -161,8 +164,9 @@ Outcome ShowKeyTtl(const Arguments& arguments) {
   const pb::RangeRequest range = client::RequestFor({arguments.rest[0]});
   const auto found = session.Call(client::kRange, range);
   if (!found.ok()) return Fail(found);
-  if (found.response.kvs().empty())
+  if (found.response.kvs().empty()) {
     return Fail(kKeyNotFound, fmt::format("key {} not found", GoQuoted(range.key())));
+  }
   pb::LeaseTimeToLiveRequest request;
   request.set_id(found.response.kvs(0).lease());
   if (request.id() == 0) {

@@ -70,8 +70,9 @@ absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t&
     const Answer answer = in_flight.front().get();
     in_flight.pop_front();
     if (absl::IsNotFound(answer.status)) continue;
-    if (!answer.ok())
+    if (!answer.ok()) {
       return absl::UnknownError(ErrorText(answer) + "; run the command again to revoke the rest");
+    }
     ++revoked;
   }
   return absl::OkStatus();
@@ -82,8 +83,9 @@ struct LeaseRevokeArguments : Arguments {
 };
 
 Outcome RevokeLeasesOfOwner(const LeaseRevokeArguments& arguments) {
-  if (!arguments.rest.empty())
+  if (!arguments.rest.empty()) {
     return InvalidArgument("specify either a lease ID or --owner, not both");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const std::string name = PrintableName(arguments.owner);
   RETURN_IF_ERROR(session.Confirm("Revoke all leases of user " + name + ", and delete their keys"));
@@ -155,8 +157,9 @@ struct LeaseListArguments : Arguments {
 };
 
 Outcome ListLeases(const LeaseListArguments& arguments) {
-  if (arguments.owner.empty())
+  if (arguments.owner.empty()) {
     return CallAndShow(Session::Open(arguments), client::kLeaseLeases, {});
+  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   pb::LeaseLeasesResponse list;
   RETURN_IF_ERROR(session.CanShow(list));

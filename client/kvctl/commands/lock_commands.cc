@@ -114,8 +114,9 @@ std::string OwnerOfLease(const Session& session, const mvccpb::KeyValue& key) {
 }
 
 Outcome ShowHolder(const Arguments& arguments) {
-  if (arguments.rest.size() != 1)
+  if (arguments.rest.size() != 1) {
     return InvalidArgument("lock --holder accepts only the lock name");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const auto found = session.Call(client::kRange, client::LockHolderRequest(arguments.rest[0]));
   if (!found.ok()) return Fail(found);

@@ -85,8 +85,9 @@ Outcome Defragment(const DefragArguments& arguments) {
       code = kError;
     }
   }
-  if (code == kOk && !endpoints.empty() && Interactive() && !WantsJson(arguments))
+  if (code == kOk && !endpoints.empty() && Interactive() && !WantsJson(arguments)) {
     ExplainSpace(session, endpoints.front());
+  }
   return code;
 }
 
@@ -130,8 +131,9 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
     if (step.member_id() != member.id) return Unavailable("a different member responded");
     if (step.awaited() != last.awaited()) waiting_since = absl::Now();
     last = std::move(step);
-    if (last.bytes_left() > 0)
+    if (last.bytes_left() > 0) {
       line.Show(fmt::format("{} is rewriting {}", member.name, HumanBytes(last.bytes_left())));
+    }
     if (last.awaited().empty()) return absl::OkStatus();
     const std::string waits = fmt::format("{} is waiting for {}", member.name, last.awaited());
     line.Show(waits);
@@ -144,25 +146,28 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
   };
   const auto end = member.connection->StreamAndWait(client::kErase, {}, {.timeout = timeout}, show);
   if (end.ok()) return last;
-  if (absl::IsUnimplemented(end.status))
+  if (absl::IsUnimplemented(end.status)) {
     return FailedPrecondition("{} cannot erase values; this command requires a kvd server",
                               member.name);
+  }
   const bool waited = absl::IsDeadlineExceeded(end.status) && !last.awaited().empty();
   return FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
                             waited ? "still waiting for " + last.awaited() : Text(end.status));
 }
 
 Outcome EraseValues(const Arguments& arguments) {
-  if (!arguments.rest.empty())
+  if (!arguments.rest.empty()) {
     return InvalidArgument("erase accepts no arguments; it erases all compacted values");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const std::vector<MemberSurvey> members, ConnectToAllMembers(session));
   // The time depends on the size of the store, so there is no default timeout.
   const absl::Duration timeout = session.TimeoutOr(absl::InfiniteDuration());
   for (const MemberSurvey& member : members) {
     ASSIGN_OR_RETURN(const kvd::v1::EraseResponse erased, EraseAt(member, timeout));
-    if (erased.compacted_revision() == 0)
+    if (erased.compacted_revision() == 0) {
       return FailedPrecondition("nothing has been compacted yet; run `kvctl compaction` first");
+    }
     PrintResult(arguments,
                 fmt::format("{} has erased the values that were deleted or replaced up to "
                             "revision {}.\n",
@@ -215,8 +220,9 @@ Outcome MoveLeader(const Arguments& arguments) {
     if (status.response.leader() == 0) continue;
     // Skip ordinary learners, which reject MoveLeader. A standby is a learner that does serve
     // clients, and it is recognized here by the fact that it answers MemberList.
-    if (status.response.islearner() && !member->CallAndWait(client::kMemberList, {}, call).ok())
+    if (status.response.islearner() && !member->CallAndWait(client::kMemberList, {}, call).ok()) {
       continue;
+    }
     leader = status.response.leader();
     const bool is_leader = status.response.header().member_id() == leader;
     // kvctl falls back to a follower, which kvd allows, whereas etcdctl insists on the leader.

@@ -125,11 +125,13 @@ int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras&
 absl::StatusOr<std::string> ValueFromStdin() {
   // Don't block on standard input if the user has simply forgotten the value.
   std::string value;
-  if (CalledAsEtcd() || isatty(STDIN_FILENO) == 0)
+  if (CalledAsEtcd() || isatty(STDIN_FILENO) == 0) {
     value.assign(std::istreambuf_iterator<char>(std::cin), std::istreambuf_iterator<char>());
+  }
   if (!value.empty()) return value;
-  if (CalledAsEtcd())
+  if (CalledAsEtcd()) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
+  }
   return InvalidArgument(
       "put needs a value, as an argument or piped to standard input; use \"\" for an empty value");
 }
@@ -137,14 +139,16 @@ absl::StatusOr<std::string> ValueFromStdin() {
 Outcome RunPut(const PutArguments& arguments, const PutExtras& extras) {
   ASSIGN_OR_RETURN(pb::PutRequest put, PutRequestFrom(arguments));
   const bool names_lease = put.lease() != 0 || put.ignore_lease();
-  if (extras.ttl_seconds && *extras.ttl_seconds < 1)
+  if (extras.ttl_seconds && *extras.ttl_seconds < 1) {
     return InvalidArgument("--ttl must be at least 1 second");
+  }
   if (extras.ttl_seconds && names_lease) {
     return InvalidArgument(
         "--ttl grants a new lease, so it cannot be combined with --lease or --ignore-lease");
   }
-  if (extras.keep_ttl && (names_lease || extras.ttl_seconds))
+  if (extras.keep_ttl && (names_lease || extras.ttl_seconds)) {
     return InvalidArgument("--keep-ttl cannot be combined with --ttl, --lease or --ignore-lease");
+  }
   if (LacksValue(arguments)) {
     ASSIGN_OR_RETURN(*put.mutable_value(), ValueFromStdin());
   }
@@ -176,11 +180,13 @@ struct PutCommandArguments : PutArguments {
 
 Outcome PutKey(const PutCommandArguments& arguments) {
   PutExtras extras{.keep_ttl = arguments.keep_ttl, .if_mod_revision = arguments.if_mod_revision};
-  if (extras.if_mod_revision.value_or(0) < 0)
+  if (extras.if_mod_revision.value_or(0) < 0) {
     return InvalidArgument("--if-mod-revision must not be negative");
+  }
   if (arguments.if_absent) {
-    if (extras.if_mod_revision)
+    if (extras.if_mod_revision) {
       return InvalidArgument("--if-absent cannot be combined with --if-mod-revision");
+    }
     extras.if_mod_revision = 0;
   }
   if (arguments.ttl) {

@@ -97,8 +97,9 @@ Outcome ListQuotas(const Arguments& arguments) {
   if (!answer.ok()) return FailQuotaCall(answer);
   const Row head = {"prefix", "used", "bytes", "history", "keys", "max writes/s", "set by"};
   std::vector<Row> rows;
-  for (const kvd::v1::QuotaStatus& quota : answer.response.quotas())
+  for (const kvd::v1::QuotaStatus& quota : answer.response.quotas()) {
     rows.push_back(QuotaRow(quota));
+  }
   const Fit fit{session.style().width, {"history", "set by"}};
   if (WantsJson(arguments)) {
     Print(JsonLineOf(answer.response));

@@ -193,8 +193,9 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
 absl::Status CheckOldEndpointsSeeNoMore(const std::vector<EndpointFindings>& all,
                                         const recovery::Facts& facts) {
   std::set<std::string> disks;
-  for (const recovery::Process& process : facts.processes())
+  for (const recovery::Process& process : facts.processes()) {
     disks.insert(process.node_status().node_uuid());
+  }
   std::set<std::pair<std::string, uint64_t>> backups;
   for (const recovery::Backup& backup : facts.backups()) {
     if (backup.has_log()) backups.emplace(backup.url(), backup.cluster_id());
@@ -206,12 +207,14 @@ absl::Status CheckOldEndpointsSeeNoMore(const std::vector<EndpointFindings>& all
     if (!findings.old_plan.processes().empty()) old_endpoints.push_back(findings.endpoint);
     for (const auto& process : findings.old_plan.processes()) {
       const kvd::v1::NodeStatusResponse& status = process.node_status();
-      if (status.has_log() && !disks.contains(status.node_uuid()))
+      if (status.has_log() && !disks.contains(status.node_uuid())) {
         missing.insert("the disk of " + process.name());
+      }
     }
     for (const auto& backup : findings.old_plan.backups()) {
-      if (backup.has_log() && !backups.contains({backup.url(), backup.cluster_id()}))
+      if (backup.has_log() && !backups.contains({backup.url(), backup.cluster_id()})) {
         missing.insert("the backup at " + backup.url());
+      }
     }
   }
   if (missing.empty()) return absl::OkStatus();
@@ -228,8 +231,9 @@ absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
   const std::vector<EndpointFindings> all = AskAll(
       session.options().endpoints,
       [&](const std::string& endpoint) { return AskForFindings(session, endpoint, timeout); });
-  if (BestEndpoint(all, &EndpointFindings::facts).facts.processes().empty())
+  if (BestEndpoint(all, &EndpointFindings::facts).facts.processes().empty()) {
     return PlanOnOldServer(session, all, timeout);
+  }
   const recovery::Facts facts = WithoutDuplicates(MergeFindings(all, &EndpointFindings::facts));
   const RecoveryPlan plan = PlanRecovery(facts);
   if (!plan.steps.empty()) RETURN_IF_ERROR(CheckOldEndpointsSeeNoMore(all, facts));

@@ -63,8 +63,9 @@ std::string HealthStatsTable(const kvd::v1::ClusterStatusResponse& status, const
     const kvd::v1::MemberVitals& health_stats = member.vitals();
     const char* none = member.has_vitals() ? "-" : "unknown";
     std::vector<std::string> trips;
-    for (const auto& trip : health_stats.round_trips())
+    for (const auto& trip : health_stats.round_trips()) {
       trips.push_back(trip.to() + " " + MillisecondsText(trip.ms()));
+    }
     rows.push_back(
         {member.name(), health_stats.slow_cause().empty() ? none : health_stats.slow_cause(),
          health_stats.has_sync_ms() ? MillisecondsText(health_stats.sync_ms()) : "unknown",
@@ -262,8 +263,9 @@ Outcome JudgeHealth(const ClusterSurvey& cluster, const kvd::v1::ClusterStatusRe
     return Fail(kNotHealthy, Interactive() ? "the cluster has errors; see below the first table"
                                            : "the cluster has errors; see the ERRORS column");
   }
-  if (!slow.empty())
+  if (!slow.empty()) {
     return Fail(kNotHealthy, fmt::format("slow members: {}", fmt::join(slow, ", ")));
+  }
   // Also check for critical problems. A full disk stops writes without raising an alarm, so it does
   // not show up among the members' errors.
   const auto is_critical = [](const kvd::v1::Problem& problem) {

@@ -139,8 +139,9 @@ std::string PrefixTable(const kvd::v1::ActivityResponse& activity) {
   std::vector<Row> rows;
   for (const kvd::v1::PrefixActivity& prefix : activity.prefixes()) {
     std::string client = prefix.busiest_client().address();
-    if (!prefix.busiest_client().user().empty())
+    if (!prefix.busiest_client().user().empty()) {
       client += " " + NameCell(prefix.busiest_client().user(), "");
+    }
     rows.push_back(
         WithRates({NameCell(prefix.prefix(), "(other keys)")}, prefix.rates(), {client}));
   }

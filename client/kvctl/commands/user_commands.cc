@@ -119,8 +119,9 @@ absl::StatusOr<bool> CanReuseRole(const Session& session, const std::string& nam
   if (Message(role.status) == api::Error::kRoleNotFound.text) return false;
   RETURN_IF_ERROR(StatusOf(role));
   const auto& granted = role.response.perm();
-  if (granted.size() == 1 && granted[0].SerializeAsString() == wanted.SerializeAsString())
+  if (granted.size() == 1 && granted[0].SerializeAsString() == wanted.SerializeAsString()) {
     return true;
+  }
   return AlreadyExists(
       "the role {0} already exists with different permissions, so nothing was changed; choose "
       "another name, or, if no user needs the role, run `{1} role delete {0}`",
@@ -149,8 +150,9 @@ absl::Status MakeObserver(const Session& session, const std::string& user) {
   pb::AuthRoleAddRequest role;
   role.set_name(kObserverRole);
   const auto added = session.Call(client::kRoleAdd, role);
-  if (Message(added.status) != api::Error::kRoleAlreadyExists.text)
+  if (Message(added.status) != api::Error::kRoleAlreadyExists.text) {
     RETURN_IF_ERROR(StatusOf(added));
+  }
   return GiveRole(session, user, kObserverRole);
 }
 

@@ -129,8 +129,9 @@ std::optional<std::string> ShowList(const ListText& list, const Style& style) {
     case Format::kSimple:
       // On a terminal, print aligned columns with titles. Otherwise keep etcdctl's comma-separated
       // lines, which scripts parse.
-      if (style.width > 0)
+      if (style.width > 0) {
         return Columns(list.head, list.rows, list.head.size(), {style.width, list.dispensable});
+      }
       for (const Row& row : list.rows) out += fmt::format("{}\n", fmt::join(row, ", "));
       return out;
     case Format::kTable:
@@ -290,8 +291,9 @@ std::optional<std::string> Show(const pb::MemberListResponse& response, const St
 std::optional<std::string> Show(const pb::AlarmResponse& response, const Style& style) {
   if (WantsExtraTable(style)) {
     std::vector<Row> rows;
-    for (const pb::AlarmMember& alarm : response.alarms())
+    for (const pb::AlarmMember& alarm : response.alarms()) {
       rows.push_back(Row{fmt::format("{:x}", alarm.memberid()), AlarmType(alarm)});
+    }
     return Columns(Row{"member", "alarm"}, rows, /*left=*/1);
   }
   if (style.format != Format::kSimple && style.format != Format::kFields) {

@@ -192,8 +192,9 @@ bool ChangeFitsInLine(std::string_view before, std::string_view after) {
 std::vector<std::string> DiffLines(std::string_view before, std::string_view after) {
   const std::vector<std::string> a = Split(ReadableValue(before), '\n');
   const std::vector<std::string> b = Split(ReadableValue(after), '\n');
-  if (a == b && before != after)
+  if (a == b && before != after) {
     return {"  (the values differ only in bytes that are not displayed)"};
+  }
   const std::vector<DiffLine> lines = AlignLines(a, b);
   const std::vector<bool> shown = LinesToShow(lines);
   std::vector<std::string> diff;

@@ -107,8 +107,9 @@ bool Tree::RemoveLeadingSlash() {
       !std::ranges::all_of(children, has_slash)) {
     return false;
   }
-  for (auto& [name, child] : std::exchange(children, {}))
+  for (auto& [name, child] : std::exchange(children, {})) {
     children[name.substr(1)] = std::move(child);
+  }
   return true;
 }
 

@@ -89,8 +89,9 @@ std::string DescribeAbsent(const Process& process) {
   if (status.recovery().unreadable()) return name + " (its disk is currently unreadable)";
   if (status.recovery().has_restored_backup()) return name + " (its disk holds a restored backup)";
   if (status.recovery().log_corrupt()) return name + " (its disk is corrupt)";
-  if (status.state() == kvd::v1::STATE_BLANK || status.state() == kvd::v1::STATE_PROMISED)
+  if (status.state() == kvd::v1::STATE_BLANK || status.state() == kvd::v1::STATE_PROMISED) {
     return name + " (its disk is blank)";
+  }
   if (status.state() != kvd::v1::STATE_MEMBER) {
     const std::string state =
         absl::StrReplaceAll(kvd::v1::State_Name(status.state()), {{"STATE_", ""}});
@@ -228,8 +229,9 @@ class RecoveryPlanner {
     Step(
         "if a disk's errors persist, stop its member and copy the readable files to a new disk. "
         "Start the member there and rerun this command. Keep the old disk");
-    if (disks_.empty())
+    if (disks_.empty()) {
       Step("if no disk can be salvaged, restore a backup (see docs/operate/backup.md)");
+    }
     return true;
   }
 
@@ -268,10 +270,11 @@ class RecoveryPlanner {
         "if all disks are lost, choose one of these backups, whose histories have diverged. Don't "
         "choose by revision, because a restore drill has a higher revision than the cluster it "
         "copied; \"kvctl backup history\" with --cluster-id shows what each cluster wrote");
-    if (on_kubernetes())
+    if (on_kubernetes()) {
       Step(
           "\"kvctl status\" shows which cluster these pods belonged to; \"forget\" accepts only "
           "that ID");
+    }
     for (const Backup& backup : candidates) {
       Choice(fmt::format("to keep {}:", recovery::DescribeBackup(backup)));
       AddRestore(backup, backup.cluster_id());
@@ -295,8 +298,9 @@ class RecoveryPlanner {
     Choice(fmt::format("either keep cluster {:x}:", successor));
     if (const Disk* kept = NewestDisk(facts_, successor)) {
       AddGiveUp(old);
-      if (kept->leader_id() == 0)
+      if (kept->leader_id() == 0) {
         Step("cluster {:x} reports no leader, so rerun this command first", successor);
+      }
       AddRejoin();
     } else {
       // No member of the successor cluster responds. Have the operator find one before wiping the
@@ -359,8 +363,9 @@ class RecoveryPlanner {
   void AddFindSuccessor(uint64_t successor, const Backup* backup) {
     Step("if a disk of cluster {:x} still exists, start its member and rerun this command",
          successor);
-    if (backup == nullptr)
+    if (backup == nullptr) {
       return Step("otherwise it cannot be kept, because no backup of it was found");
+    }
     AddPowerOffWarning();
     AddHigherBackups(backup->cluster_id(), backup->log().revision(), backup->ancestors());
     AddRestore(*backup, backup->cluster_id());
@@ -443,8 +448,9 @@ class RecoveryPlanner {
     plan_.verdict = fmt::format(
         "cluster {:x} has lost its quorum: only {} of {} voters are running; missing: {}",
         best.cluster_id(), count, voters.size(), fmt::join(absent, ", "));
-    if (!IsQuorum(best, [this](MemberId id) { return HasIntactDisk(id); }))
+    if (!IsQuorum(best, [this](MemberId id) { return HasIntactDisk(id); })) {
       return PlanLostQuorum(best);
+    }
     Step(
         "enough disks exist for a quorum: fix the problems that the halted members report, and "
         "restart them");
@@ -656,8 +662,9 @@ class RecoveryPlanner {
   void AddHigherBackups(uint64_t cluster_id, int64_t revision,
                         const recovery::Ancestors& ancestors) {
     for (const Backup& backup : facts_.backups()) {
-      if (IsSameCluster(backup.cluster_id(), cluster_id) || revision >= backup.log().revision())
+      if (IsSameCluster(backup.cluster_id(), cluster_id) || revision >= backup.log().revision()) {
         continue;
+      }
       if (FindAncestor(ancestors, backup.cluster_id()) != nullptr) continue;
       Step(
           "check the backup of cluster {0:x}, which has the higher revision {1}. If that is your "
@@ -710,8 +717,9 @@ class RecoveryPlanner {
          facts_.self().name());
     Step("kvctl backup restore {} --data-dir {}", RestoreArguments(backup),
          ShellQuoted(deployment_.data_dir()));
-    if (deployment_.restores())
+    if (deployment_.restores()) {
       Step("remove --restore-from and the other --restore-* flags on all members");
+    }
     Step("start all members{}. They wait for each other, so list only machines that exist",
          deployment_.discovers() ? "" : " with --initial-cluster-state=new");
   }

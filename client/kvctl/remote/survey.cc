@@ -207,8 +207,9 @@ absl::StatusOr<ClusterSurvey> CompleteSurvey(const Session& session, ClusterSurv
     if (line.status) {
       const uint64_t id = line.status->header().cluster_id();
       line.error = "not in the member list";
-      if (id != list->cluster_id())
+      if (id != list->cluster_id()) {
         line.error += fmt::format("; it belongs to another cluster, {:x}", id);
+      }
     }
     cluster.members.push_back(std::move(line));
   }

@@ -24,7 +24,7 @@ absl::StatusOr<std::string> ReadWholeFile(const std::string& path) {
     if (count < 0 && errno != EINTR) return absl::ErrnoToStatus(errno, failure);
     if (count > 0) content.append(buffer.data(), static_cast<size_t>(count));
   }
-  return ResourceExhausted("{}: it is larger than {} MiB", failure, kMebibytesMax);
+  return ResourceExhausted("{}: file is larger than {} MiB", failure, kMebibytesMax);
 }
 
 }  // namespace kv

@@ -140,7 +140,7 @@ absl::StatusOr<HttpClient::Response> HttpClient::Send(const Request& request) co
     const std::string why = error[0] != 0 ? error.data() : curl_easy_strerror(result);
     // Replace libcurl's message, because it quotes the proxy URL with its password.
     const bool bad_proxy = why.starts_with("Unsupported proxy");
-    return absl::UnavailableError(bad_proxy ? "the URL of the proxy is not valid" : why);
+    return absl::UnavailableError(bad_proxy ? "invalid proxy URL" : why);
   }
   return ResponseOf(transfer.get(), std::move(body.bytes));
 }

@@ -30,7 +30,7 @@ absl::Status ReadMemberList(std::string_view text, std::vector<ListedMember>& ta
     }
     if (added) listed[name].push_back(url);
   }
-  if (listed.empty()) return absl::InvalidArgumentError("must list a member");
+  if (listed.empty()) return absl::InvalidArgumentError("must list at least one member");
   if (listed.size() > kListedMembersMax) {
     return InvalidArgument("must list at most {} members; add others later", kListedMembersMax);
   }
@@ -46,7 +46,7 @@ absl::StatusOr<Url> ReadUrl(std::string_view text) {
   absl::StatusOr<Url> url = ParseUrlOrSocket(text, /*port_min=*/0);
   if (url.ok() && url->scheme != Url::Scheme::kNone) return url;
   const std::string_view what = url.ok() ? "is not an http URL" : Message(url.status());
-  return InvalidArgument("\"{}\" {}; write http://host:port", text, what);
+  return InvalidArgument("\"{}\" {}; expected http://host:port", text, what);
 }
 
 absl::Status CheckName(std::string_view name) {
@@ -56,7 +56,7 @@ absl::Status CheckName(std::string_view name) {
       std::ranges::none_of(
           name, [](unsigned char c) { return c < ' ' || c == 0x7f || c == ',' || c == '='; });
   if (good) return absl::OkStatus();
-  return InvalidArgument("must be 1 to {} bytes of printable UTF-8 without comma and =",
+  return InvalidArgument("must be 1 to {} bytes of printable UTF-8 without commas or equals signs",
                          kNameBytesMax);
 }
 

@@ -13,7 +13,7 @@ std::string NewBcryptSalt(int cost, const std::string& random) {
   std::array<char, CRYPT_GENSALT_OUTPUT_SIZE> salt{};
   KV_CHECK(crypt_gensalt_rn("$2b$", static_cast<unsigned>(cost), random.data(),
                             static_cast<int>(random.size()), salt.data(), salt.size()) != nullptr,
-           "libxcrypt cannot make a salt for bcrypt");
+           "libxcrypt cannot generate a bcrypt salt");
   return salt.data();
 }
 

@@ -37,7 +37,7 @@ bool LooksRandom(std::string_view key) {
 
 absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view line, size_t number) {
   const auto refuse = [&](std::string_view why) {
-    return InvalidArgument("key {} {}; make a key with \"{}\"", number, why, kind.command);
+    return InvalidArgument("key {} {}; generate a key with \"{}\"", number, why, kind.command);
   };
   std::string key;
   const bool hexadecimal = std::ranges::all_of(line, absl::ascii_isxdigit);
@@ -51,7 +51,7 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
     return refuse("is neither base64 nor hexadecimal");
   }
   if (key.size() < kKeyBytes) {
-    return refuse(fmt::format("has {} bytes, but needs {}", key.size(), kKeyBytes));
+    return refuse(fmt::format("is too short ({} bytes, minimum {})", key.size(), kKeyBytes));
   }
   // Reject base64 without upper-case letters, because it is probably a passphrase.
   const bool looks_like_passphrase =
@@ -67,7 +67,7 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
 std::string NewSecretKey() {
   std::string key(kKeyBytes, '\0');
   KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(key.data()), kKeyBytes) == 1,
-           "OpenSSL gave no random numbers");
+           "OpenSSL cannot generate random bytes");
   return absl::BytesToHexString(key) + "\n";
 }
 
@@ -80,8 +80,9 @@ absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::
     keys.push_back(std::move(key));
   }
   if (!keys.empty() && keys.size() <= kind.keys_max) return keys;
-  return InvalidArgument("it has {} keys, but needs 1 to {}, one per line; make a key with \"{}\"",
-                         keys.size(), kind.keys_max, kind.command);
+  return InvalidArgument(
+      "found {} keys, expected 1 to {} (one per line); generate a key with \"{}\"", keys.size(),
+      kind.keys_max, kind.command);
 }
 
 }  // namespace kv

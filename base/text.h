@@ -43,7 +43,7 @@ std::vector<std::string> SplitAtCommas(std::string_view text);
 std::string EndOfPrefix(std::string prefix);
 
 // The cost of turning `a` into `b`. An insertion, a deletion or a replacement costs 1, and a swap
-// of neighbours costs `swap_cost`.
+// of neighbors costs `swap_cost`.
 size_t EditDistance(std::string_view a, std::string_view b, size_t swap_cost = 2);
 
 // One UTF-8 character. Surrogates and over-long encodings are invalid, as in Go.

@@ -21,7 +21,7 @@ absl::StatusOr<std::string> ParseIpv6(std::string_view text, bool in_url) {
   const size_t percent = std::min(text.find('%'), text.size());
   const std::string address = absl::AsciiStrToLower(std::string(text.substr(0, percent)));
   if (in6_addr parsed{}; inet_pton(AF_INET6, address.c_str(), &parsed) != 1) {
-    return absl::InvalidArgumentError("has no valid IPv6 address in its brackets");
+    return absl::InvalidArgumentError("has an invalid IPv6 address");
   }
   std::string_view zone = text.substr(percent);
   if (zone.empty()) return address;
@@ -31,8 +31,7 @@ absl::StatusOr<std::string> ParseIpv6(std::string_view text, bool in_url) {
     return absl::ascii_isalnum(c) || c == '-' || c == '.' || c == '_' || c == '~';
   };
   if ((in_url && !escaped) || zone.empty() || !std::ranges::all_of(zone, is_allowed)) {
-    return absl::InvalidArgumentError(
-        "has an IPv6 zone that is not written as in [fe80::1%25eth0]");
+    return absl::InvalidArgumentError("has an invalid IPv6 zone (use the form [fe80::1%25eth0])");
   }
   return fmt::format("{}%{}", address, zone);
 }
@@ -90,7 +89,7 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
   }
   if (rest.ends_with('/')) rest.remove_suffix(1);
   if (rest.find_first_of("/?#@ ") != std::string_view::npos) {
-    return absl::InvalidArgumentError("has more than a host and a port");
+    return absl::InvalidArgumentError("must contain only a host and a port");
   }
   const size_t colon = rest.rfind(':');
   if (colon == std::string_view::npos || rest.ends_with(']'))

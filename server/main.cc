@@ -124,13 +124,13 @@ class SettingsFiles {
     while (text.size() <= kFileBytesMax) {
       pollfd readable{file, POLLIN, 0};
       if (!regular && poll(&readable, 1, pipe_timeout_ms_) == 0)
-        return absl::InvalidArgumentError("nobody writes to this pipe");
+        return absl::InvalidArgumentError("the pipe has no writer");
       const ssize_t bytes = read(file, part.data(), part.size());
       if (bytes < 0) return LastError(absl::StatusCode::kInvalidArgument);
       if (bytes == 0) return text;
       text.append(part.data(), static_cast<size_t>(bytes));
     }
-    return absl::InvalidArgumentError(fmt::format("it has more than {} bytes", kFileBytesMax));
+    return absl::InvalidArgumentError(fmt::format("file is larger than {} bytes", kFileBytesMax));
   }
 
   std::map<std::string, std::string> contents_;  // By path.
@@ -262,7 +262,7 @@ int DryRun(kv::Config config) {
   // Don't inspect a running member: its files change while they are read, and would look corrupt.
   const kv::Descriptor lock(open(config.node.storage.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
   if (lock.get() >= 0 && lockf(lock.get(), F_TEST, 0) != 0 && errno == EACCES) {
-    fmt::print("wait: another process uses {}\n", config.data_dir);
+    fmt::print("wait: another process is using {}\n", config.data_dir);
     return 1;
   }
   config.node.member.now = absl::Now;
@@ -289,20 +289,21 @@ absl::Status CheckRootMayUseData(const kv::Config& config) {
   const std::string identity = config.data_dir + "/identity";
   const bool has_identity = lstat(identity.c_str(), &info) == 0;
   if (!has_identity && kv::OwnedPath(identity).has_foreign_link()) {
-    return kv::PermanentStartupError(fmt::format(
-        "the path {} has a link that another user may have made, so root creates no member there; "
-        "start kvd as that user, or set --data-dir to a path without the link",
-        data_dir));
+    return kv::PermanentStartupError(
+        fmt::format("the path {} contains a symlink that another user may have created, so kvd "
+                    "will not create a member there as root; start kvd as that user, or set "
+                    "--data-dir to a path without the symlink",
+                    data_dir));
   }
   const bool exists = has_identity || stat(data_dir.c_str(), &info) == 0;
   if (geteuid() != 0 || !exists || info.st_uid == 0) return absl::OkStatus();
   // Make an exception if the binary was invoked as `etcd`, because etcd's image and Kubespray's
   // service both run as root on volumes of any owner.
   if (config.as_etcd) return absl::OkStatus();
-  return kv::PermanentStartupError(fmt::format(
-      "the data in {0} belongs to user {1}, who could not open the files that kvd "
-      "creates as root; start kvd as that user, or take the data over: chown -R root {2}",
-      data_dir, kv::UserName(info.st_uid), kv::ShellQuoted(data_dir + "/")));
+  return kv::PermanentStartupError(
+      fmt::format("the data in {0} belongs to user {1}, who would be unable to open files that kvd "
+                  "creates as root; start kvd as that user, or change the owner: chown -R root {2}",
+                  data_dir, kv::UserName(info.st_uid), kv::ShellQuoted(data_dir + "/")));
 }
 
 // Returns `exit_status`, after setting an alarm that ends the process if the rest of the shutdown
@@ -366,7 +367,7 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
       // A signal during shutdown first cuts short the server's wait. If the server is not waiting,
       // the signal ends the process at once.
       if (stopping && !server.SkipWaits()) {
-        spdlog::warn("second signal: exiting at once; all acknowledged writes are durable");
+        spdlog::warn("second signal: exiting immediately; all acknowledged writes are durable");
         kv::FlushProcessLog();
         std::_Exit(exit_status);
       }
@@ -417,7 +418,7 @@ int main(int argc, char** argv) {
     // The data directory may have been swapped between Configure and PinDataDirectory. If files
     // have appeared or vanished since Configure looked for them, start over.
     if (!files.ExistenceUnchanged())
-      kv::RestartProcess("the data directory changed during startup; kvd restarts",
+      kv::RestartProcess("the data directory changed during startup; restarting",
                          /*disk_full=*/false);
   }
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {

@@ -23,7 +23,8 @@ void Poller::Control(int operation, int socket, uint32_t events, uint64_t id) co
   // Abort on failure, because a socket that isn't registered would hang silently. Only a failed
   // removal is harmless.
   KV_CHECK(epoll_ctl(epoll_.get(), operation, socket, &event) == 0 || operation == EPOLL_CTL_DEL,
-           std::string(std::strerror(errno)) + "; check the memory and fs.epoll.max_user_watches");
+           std::string(std::strerror(errno)) +
+               "; check the available memory and fs.epoll.max_user_watches");
 }
 
 std::unique_ptr<SocketWatch> Poller::Watch(int socket, uint32_t events, Ready ready) {

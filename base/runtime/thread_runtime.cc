@@ -27,7 +27,7 @@ absl::Duration ThreadRuntime::Uptime() { return SinceBoot() - start_; }
 uint64_t ThreadRuntime::Random() {
   uint64_t drawn = 0;
   KV_CHECK(getrandom(&drawn, sizeof(drawn), 0) == static_cast<ssize_t>(sizeof(drawn)),
-           "the kernel gave no random numbers");
+           "getrandom failed");
   return drawn;
 }
 

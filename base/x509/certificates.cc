@@ -80,14 +80,15 @@ absl::StatusOr<File> ReadKeyFile(const std::string& path) {
   const Descriptor in(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
   if (in.get() < 0 && errno == EACCES) {
     return refuse(
-        fmt::format("permission denied; let user {} read this file and enter its directories",
+        fmt::format("permission denied; user {} needs read access to the file and execute access "
+                    "to its parent directories",
                     UserName(geteuid())));
   }
   struct stat about{};
   if (in.get() < 0 || fstat(in.get(), &about) != 0) return refuse(std::strerror(errno));
   if (!S_ISREG(about.st_mode)) return refuse("it is not a regular file");
   if (about.st_size > kFileBytesMax) {
-    return refuse(fmt::format("it has more than {} bytes", kFileBytesMax));
+    return refuse(fmt::format("file is larger than {} bytes", kFileBytesMax));
   }
   File file{.path = path, .content = std::string(static_cast<size_t>(about.st_size), '\0')};
   const ssize_t got = read(in.get(), file.content.data(), file.content.size());
@@ -110,7 +111,7 @@ absl::StatusOr<std::vector<Owned<X509_CRL>>> ParseRevocationLists(const File& fi
 
 absl::StatusOr<Owned<EVP_PKEY>> ParsePrivateKey(const File& file) {
   Owned<EVP_PKEY> key(PEM_read_bio_PrivateKey(Reader(file).get(), nullptr, NoPassword, nullptr));
-  if (key == nullptr) return Invalid(file, "a complete private key without a password");
+  if (key == nullptr) return Invalid(file, "a complete, unencrypted private key");
   return key;
 }
 

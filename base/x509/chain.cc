@@ -242,7 +242,7 @@ std::string_view PredicateOf(int code) {
     case X509_V_ERR_CERT_NOT_YET_VALID:
       return "is not yet valid; check the clocks";
     case X509_V_ERR_CERT_REVOKED:
-      return "was revoked";
+      return "has been revoked";
     case X509_V_ERR_CERT_REJECTED:
       return "has none of the allowed names";
     case X509_V_ERR_HOSTNAME_MISMATCH:
@@ -252,9 +252,9 @@ std::string_view PredicateOf(int code) {
       return "is not signed by a trusted CA, or lacks an intermediate CA (unable to get local "
              "issuer certificate)";
     case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
-      return "is not signed by a trusted CA: a CA has the name of the issuer, but another key";
+      return "is not signed by a trusted CA: a CA has the issuer's name but a different key";
     case X509_V_ERR_CERT_CHAIN_TOO_LONG:
-      return "has too many possible issuers; remove the CAs that it does not need";
+      return "has too many possible issuers; remove unnecessary CAs from the chain";
     case X509_V_ERR_INVALID_PURPOSE:
       return "has the wrong extended key usage; a server needs serverAuth, a client needs "
              "clientAuth, and a member needs both";
@@ -264,7 +264,8 @@ std::string_view PredicateOf(int code) {
     case X509_V_ERR_CA_MD_TOO_WEAK:
       return "is signed with a weak hash, such as SHA-1; sign it with SHA-256";
     case X509_V_ERR_INVALID_CA:
-      return "may not sign certificates; it needs CA:TRUE, and keyCertSign if it has a key usage";
+      return "is not allowed to sign certificates; it needs CA:TRUE, and keyCertSign if it has a "
+             "key usage extension";
     case X509_V_ERR_PATH_LENGTH_EXCEEDED:
       return "has more CAs below it than its path length allows";
     case X509_V_ERR_PERMITTED_VIOLATION:

@@ -93,7 +93,7 @@ absl::StatusOr<PemPair> IssueCertificate(const CertificateRequest& request, cons
       PEM_write_bio_X509(pem.get(), certificate) == 1 &&
       PEM_write_bio_PrivateKey(key_pem.get(), key.get(), nullptr, nullptr, 0, nullptr, nullptr) ==
           1;
-  if (!made) return absl::UnknownError("OpenSSL cannot make a certificate: " + TakeError());
+  if (!made) return absl::UnknownError("OpenSSL cannot create a certificate: " + TakeError());
   return PemPair{TakeText(pem.get()), TakeText(key_pem.get())};
 }
 
@@ -113,7 +113,8 @@ absl::StatusOr<KeyPair> NewKeyLike(const File& private_key) {
                                              nullptr, nullptr) == 1 &&
                     PEM_write_bio_PUBKEY(public_pem.get(), key.get()) == 1;
   if (!made)
-    return UnknownError("OpenSSL cannot make a key like {}: {}", private_key.path, TakeError());
+    return UnknownError("OpenSSL cannot generate a key of the same type as {}: {}",
+                        private_key.path, TakeError());
   return KeyPair{TakeText(private_pem.get()), TakeText(public_pem.get())};
 }
 
@@ -158,7 +159,7 @@ absl::StatusOr<std::string> AddRevocations(const File& old, const Chain& revoked
   made = made && X509_CRL_sign(list, signer.key.get(), EVP_sha256()) > 0;
   const Owned<BIO> pem(BIO_new(BIO_s_mem()));
   for (const auto& each : lists) made = made && PEM_write_bio_X509_CRL(pem.get(), each.get()) == 1;
-  if (!made) return absl::UnknownError("OpenSSL cannot make a revocation list: " + TakeError());
+  if (!made) return absl::UnknownError("OpenSSL cannot create a revocation list: " + TakeError());
   return TakeText(pem.get());
 }
 

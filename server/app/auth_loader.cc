@@ -67,7 +67,7 @@ void AuthLoader::OnPassword(absl::StatusOr<kube::Secret::Content> content) {
   const bool changed = password_result_ != result;
   password_result_ = result;
   if (changed && !result.ok()) {
-    spdlog::warn("cannot use the Secret {} for the password of root: {}",
+    spdlog::warn("cannot sync the root password with the Secret {}: {}",
                  platform_->root_secret->name(), Message(result));
   }
   platform_->worker.loop().PostAfter(kPasswordPollInterval, [this] { ReadPassword(); });
@@ -142,13 +142,13 @@ void AuthLoader::SaveKeysAndWarn() {
   }
   // Don't warn before OnDiskLocked has loaded the saved keys, because the text depends on them.
   if (!keys_result_.ok() && !keys_path_.empty()) {
-    current_warnings.push_back(fmt::format(
-        "cannot fetch the ServiceAccount keys ({}) from the Kubernetes API server: {}; until that "
-        "works, {}",
-        kKeySetPath, Message(keys_result_),
-        service_accounts_->has_keys()
-            ? "this member uses the keys that it last saw"
-            : "requests with ServiceAccount tokens fail with UNAVAILABLE"));
+    current_warnings.push_back(
+        fmt::format("cannot fetch the ServiceAccount keys ({}) from the Kubernetes API server: {}; "
+                    "until the fetch succeeds, {}",
+                    kKeySetPath, Message(keys_result_),
+                    service_accounts_->has_keys()
+                        ? "this member uses its cached keys"
+                        : "requests with ServiceAccount tokens fail with UNAVAILABLE"));
   }
   const MutexLock lock(mutex_);
   for (const std::string& warning : current_warnings) {

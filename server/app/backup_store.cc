@@ -75,9 +75,9 @@ absl::Status VerifyNewest(char** argv) {
   // reports them itself, and they may be forged objects that never belonged to the backup.
   RETURN_IF_ERROR(planner.Inspect().status());
   // Check that a file:// URL still names the directory that the member saw. One check is enough:
-  // now that the store has read objects, it notices by itself if the directory is replaced.
+  // now that the store has read objects, it detects on its own if the directory is replaced.
   if (IdentifyFolder(argv[1]) != argv[5])
-    return Unavailable("{} now names another directory", argv[1]);
+    return Unavailable("{} now refers to a different directory", argv[1]);
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
   ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
@@ -117,7 +117,7 @@ absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor error
   pid_t child = 0;
   const int error = posix_spawn(&child, "/proc/self/exe", &files, nullptr, argv.data(), environ);
   posix_spawn_file_actions_destroy(&files);
-  if (error != 0) return absl::ErrnoToStatus(error, "cannot start its process");
+  if (error != 0) return absl::ErrnoToStatus(error, "cannot start the verification process");
   return child;
 }
 
@@ -158,12 +158,13 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
   if (!ended) kill(child, SIGKILL);
   int wait_status = 0;
   if (waitpid(child, &wait_status, 0) != child)
-    return absl::ErrnoToStatus(errno, "its process is lost");
-  if (!ended) return absl::CancelledError("it took too long, or too much disk space");
+    return absl::ErrnoToStatus(errno, "cannot wait for the verification process");
+  if (!ended) return absl::CancelledError("verification took too long or used too much disk space");
   if (wait_status == 0) return absl::OkStatus();
   absl::StrReplaceAll({{inherited, directory}}, &text);
   if (WIFSIGNALED(wait_status)) {
-    return InternalError("its process was ended by signal {}; {}", WTERMSIG(wait_status),
+    return InternalError("the verification process was killed by signal {}; {}",
+                         WTERMSIG(wait_status),
                          text.empty() ? "check the memory limit" : Trim(text));
   }
   if (WEXITSTATUS(wait_status) != kExitCorrupt) return absl::UnknownError(text);
@@ -209,10 +210,10 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
   // error, or only a warning if the operator has chosen a --restore-bump-revision.
   if (const absl::Status read = backup::BeginAboveClusters(*store, restore); !read.ok()) {
     if (restore.bump == kRevisionBump) {
-      return MakeStatus(
-          read.code(),
-          "{}. To restore anyway, set --restore-bump-revision above the revisions of that cluster",
-          Message(read));
+      return MakeStatus(read.code(),
+                        "{}. To restore anyway, set --restore-bump-revision above that cluster's "
+                        "highest revision",
+                        Message(read));
     }
     spdlog::warn("{}", Message(read));
   }
@@ -223,7 +224,7 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
   options.progress = [limit = LogLimit()](std::string_view step, uint64_t done,
                                           uint64_t total) mutable {
     if (limit.Allow(absl::Now() - absl::UnixEpoch())) {
-      spdlog::info("restoring: {}: {} %", step, 100 * done / std::max<uint64_t>(total, 1));
+      spdlog::info("restoring: {}: {}%", step, 100 * done / std::max<uint64_t>(total, 1));
     }
     return absl::OkStatus();
   };

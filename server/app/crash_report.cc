@@ -131,14 +131,14 @@ void OnCrash(int number, siginfo_t* info, void*) {
                  thread.data());
   // An si_code of 0 or less means that the signal came from kill() or a similar call.
   if (info->si_code <= 0 && info->si_pid != getpid())
-    summary.Append("another process has sent the signal; ");
+    summary.Append("the signal was sent by another process; ");
   summary.Append("see 'A member crashes' in docs/operate/troubleshooting.md");
   summary.Write();
 
   std::array<void*, kFramesMax> frames{};
   const auto count = static_cast<size_t>(backtrace(frames.data(), kFramesMax));
   CrashLine stack;
-  stack.Append("stack of the crash:");
+  stack.Append("stack trace:");
   for (size_t i = kHandlerFrames; i < count; ++i) {
     // The first frame is the instruction that crashed, and the others are return addresses.
     // Subtract 1 from those, so that they point into the call instruction.

@@ -29,7 +29,7 @@ std::string DirectoryId(const std::string& lock_file) {
 
 void RestartAfterChange(const std::string& change) {
   RestartProcess(
-      fmt::format("the data directory has changed: {}; kvd stops writing and restarts", change),
+      fmt::format("the data directory has changed: {}; stopping writes and restarting", change),
       /*disk_full=*/false);
 }
 
@@ -61,9 +61,10 @@ std::string DirectoryWatch::DescribeWait() const {
     if (!was_abandoned_)
       return fmt::format("waiting until the new files in {} have stopped changing", root_);
     return fmt::format(
-        "waiting for the data in {}: it now has files that kvd used earlier and then left for "
-        "another directory, as happens when a volume is unmounted. Mount the volume again, and kvd "
-        "continues automatically. To use the earlier files instead, stop kvd and start it again",
+        "waiting for the data in {}: it now contains outdated files that kvd used before switching "
+        "to another directory, which happens when a volume is unmounted. Mount the volume again, "
+        "and kvd continues automatically. To use the outdated files instead, stop kvd and start it "
+        "again",
         root_);
   }
   return fmt::format(
@@ -85,7 +86,7 @@ void DirectoryWatch::Check(bool serving) {
   const bool size_changed = awaited_bytes_ != bytes;
   awaited_bytes_ = bytes;
   if (size_changed) return;
-  RestartProcess(fmt::format("{} has data; kvd restarts to use it", root_), /*disk_full=*/false);
+  RestartProcess(fmt::format("{} has data; restarting to use it", root_), /*disk_full=*/false);
 }
 
 }  // namespace kv

@@ -69,7 +69,8 @@ void GeneratedCa::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marke
     ticks_until_new_ca_ = 0;
     return Finish(absl::OkStatus());
   }
-  Finish(absl::NotFoundError("it is empty, and gets a new CA unless a member restores it soon"));
+  Finish(absl::NotFoundError(
+      "it is empty, and a new CA will be generated unless a member restores the old one soon"));
   ticks_until_new_ca_ -= ticks_until_poll_;
 }
 
@@ -100,9 +101,10 @@ void GeneratedCa::Finish(const absl::Status& result) {
   ticks_until_poll_ = has_certificate ? kTicksPerPoll : 1;
   const std::string before = std::exchange(warning_, "");
   if (result.ok()) return;
-  warning_ = fmt::format("cannot use the CA of the Secret {}: {}; this member {} its certificate",
-                         parts_.platform.ca_secret->name(), Message(result),
-                         has_certificate ? "keeps" : "waits for");
+  warning_ = fmt::format(
+      "cannot use the CA in the Secret {}: {}; {}", parts_.platform.ca_secret->name(),
+      Message(result),
+      has_certificate ? "keeping the current certificate" : "waiting for a certificate");
   if (warning_ != before) spdlog::warn("{}", warning_);
 }
 

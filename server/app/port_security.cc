@@ -125,8 +125,8 @@ absl::Status PortSecurity::LoadTlsRequired() {
       std::ranges::all_of(config_.listen_peer_urls, &Url::has_tls);
   if (!config_.HasPeerSecret() && !authenticates_by_certificate) {
     return InvalidArgument(
-        "{} says that the members of this cluster authenticate each other, but this process has no "
-        "peer secret; set --peer-secret-file again",
+        "{} shows that this cluster requires peer authentication, but no peer secret is "
+        "configured; set --peer-secret-file again",
         Path(kTlsRequiredFile));
   }
   peer_->SetTlsRequired(true);
@@ -144,9 +144,10 @@ absl::Status PortSecurity::WriteTlsRequired(bool required) {
 void PortSecurity::RequireTls() {
   if (peer_->tls_required()) return;
   const absl::Status written = WriteTlsRequired(/*required=*/true);
-  if (!written.ok()) return spdlog::warn("cannot require TLS of peers: {}", Message(written));
+  if (!written.ok()) return spdlog::warn("cannot enforce TLS for peers: {}", Message(written));
   spdlog::info(
-      "TLS required: all members have the peer secret; peers without TLS are refused from now on");
+      "TLS required: all members have the peer secret; plaintext peer connections are now "
+      "rejected");
 }
 
 void PortSecurity::OnMember(Network* network, Replica* replica, const KvStateMachine* machine) {
@@ -190,13 +191,13 @@ std::string PortSecurity::DescribeOpenPeerPort() const {
     if (config_.HasPeerSecret()) {
       if (peer_->tls_required() || url.has_tls()) continue;
       const std::string missing = enforcer_ ? enforcer_->missing() : "";
-      return "the peer port still accepts connections without TLS, until all members have the peer "
+      return "the peer port still accepts connections without TLS until all members have the peer "
              "secret" +
              (missing.empty() ? "" : "; waiting for " + missing);
     }
     if (url.IsLocal() || (url.has_tls() && !config_.peer_tls.trusted_ca_file.empty())) continue;
     return fmt::format(
-        "the peer port {} does not authenticate callers: anybody who reaches it can read and "
+        "the peer port {} does not authenticate callers: anyone who can reach it can read and "
         "destroy all data; set --peer-secret-file on all members",
         url.Text());
   }
@@ -214,9 +215,9 @@ std::string PortSecurity::DescribeSharedCa() const {
   const auto peer_context = peer_->context();
   const auto client_context = client_->context();
   if (!peer_context || !client_context || !peer_context->MayShareCaWith(*client_context)) return {};
-  return "the peer port and the client port may share a CA: then anybody with a client certificate "
-         "can join the cluster and read all data; set --peer-cert-allowed-cn to the members' "
-         "common names";
+  return "the peer port and the client port may share a CA, in which case anyone with a client "
+         "certificate can join the cluster and read all data; set --peer-cert-allowed-cn to the "
+         "members' common names";
 }
 
 void PortSecurity::ReadSecret() {
@@ -273,9 +274,9 @@ void PortSecurity::ReadSecretLater(const absl::Status& result) {
   const bool has_keys = peer_->context() != nullptr;
   std::string failure;
   if (!result.ok()) {
-    failure = fmt::format("cannot use the Secret {}: {}; this member {}",
-                          platform_.peer_secret->name(), Message(result),
-                          has_keys ? "keeps the keys on its volume" : "waits for its keys");
+    failure = fmt::format(
+        "cannot use the Secret {}: {}; {}", platform_.peer_secret->name(), Message(result),
+        has_keys ? "using the keys saved on this member's volume" : "waiting for the peer secret");
     if (failure != secret_failure_) spdlog::warn("{}", failure);
   }
   secret_failure_ = std::move(failure);

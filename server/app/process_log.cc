@@ -196,15 +196,15 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
 [[noreturn]] void OnUncaughtException() {
   try {
     if (const std::exception_ptr thrown = std::current_exception()) std::rethrow_exception(thrown);
-    spdlog::critical("ending without an exception");
+    spdlog::critical("std::terminate called without an active exception");
   } catch (const std::bad_alloc&) {
     LogAndExit(
-        "out of memory: the system refused an allocation; give the process more memory, or "
-        "lower --memory-bytes");
+        "out of memory: an allocation failed; give the process more memory, or lower "
+        "--memory-bytes");
   } catch (const std::system_error& error) {
     LogAndExit(
-        fmt::format("the system refused to start a thread, or a similar request: {}; check "
-                    "its limits of threads and memory (ulimit -u, ulimit -v, pids.max)",
+        fmt::format("cannot start a thread or allocate another system resource: {}; check the "
+                    "thread and memory limits (ulimit -u, ulimit -v, pids.max)",
                     error.what()));
   } catch (const std::exception& error) {
     spdlog::critical("uncaught exception: {}", error.what());
@@ -282,7 +282,7 @@ void LineWriter::WriteQueued() {
     text += Report(unreported_losses_, fmt::format("could not be written: {}", lost_reason_));
   const size_t report_bytes = text.size();
   text += lines;
-  if (dropped > 0) text += Report(dropped, "were dropped, because nobody read the log");
+  if (dropped > 0) text += Report(dropped, "were dropped because the log output was blocked");
   const size_t written = output_(text, lost_reason_);
   if (written > 0) ends_mid_line_ = text[written - 1] != '\n';
   if (written >= report_bytes) unreported_losses_ = 0;

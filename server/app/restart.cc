@@ -111,7 +111,8 @@ void RestartProcess(std::string_view reason, bool disk_full) {
   const std::scoped_lock lock(restart_mutex);
   PassOnDirectoryInUse(environment);
   spdlog::warn("{}", reason);
-  if (status_instead_of_restart) spdlog::info("stopped instead of restarting, as kvd was stopping");
+  if (status_instead_of_restart)
+    spdlog::info("stopped instead of restarting, because a shutdown was in progress");
   FlushProcessLog();
   if (status_instead_of_restart) std::_Exit(*status_instead_of_restart);
   std::vector<std::string> arguments;

@@ -70,8 +70,8 @@ void RaiseFileLimit() {
   const DescriptorBudget budget = ComputeDescriptorBudget();
   if (budget.limit >= kRecommendedFileLimit) return;
   spdlog::warn(
-      "the process may open only {} files and connections; raise the limit to {} or more (ulimit "
-      "-n, or LimitNOFILE in a systemd unit)",
+      "the open file limit is only {}; raise it to {} or more (ulimit -n, or LimitNOFILE in a "
+      "systemd unit)",
       budget.limit, kRecommendedFileLimit);
 }
 
@@ -106,8 +106,8 @@ void WarnAboutPermissions(const Config& config) {
   if (struct stat info{};
       geteuid() == 0 && stat(config.data_dir.c_str(), &info) == 0 && info.st_uid != 0) {
     spdlog::warn(
-        "kvd runs as root, but user {} owns the data directory and can redirect its writes; run: "
-        "chown root {}",
+        "kvd is running as root, but user {} owns the data directory and can redirect its writes; "
+        "run: chown root {}",
         UserName(info.st_uid), ShellQuoted(config.data_dir));
   }
   check("the key file", config.backup.key_file);
@@ -144,7 +144,7 @@ Config PrepareProcess(Config config) {
   for (const std::string& warning : config.warnings) spdlog::warn("{}", warning);
   WarnAboutPermissions(config);
   if (!config.etcd_variables.empty()) {
-    spdlog::info("using environment variables of etcd: {}", fmt::join(config.etcd_variables, " "));
+    spdlog::info("using etcd environment variables: {}", fmt::join(config.etcd_variables, " "));
   }
   spdlog::info("kvd {}: name={} data-dir={} client={} peer={} admin={} {}", api::kKvdVersion,
                config.name, config.data_dir, fmt::join(UrlStrings(config.listen_client_urls), ","),
@@ -258,8 +258,7 @@ NodeConfig Server::MakeNodeConfig() {
   node.cpu_load = [this] { return cpu_.load(); };
   node.storage.disk_was_full = RestartedForFullDisk();
   TheDiskErrorHook() = [this](const absl::Status& error) {
-    const auto text =
-        fmt::format("disk error: the state cannot be read or written: {}", Message(error));
+    const auto text = fmt::format("disk error: cannot read or write the state: {}", Message(error));
     if (IsOutOfDiskSpace(error)) RestartForFullDisk(text);
     EndAfterDiskError(text);
   };
@@ -304,7 +303,7 @@ void Server::OnSuperseded() {
 // shutdown.
 void Server::RestartForFullDisk(std::string_view error) const {
   if (phase_ != Phase::kRunning) return;
-  RestartProcess(fmt::format("{}; kvd restarts, and waits for free space", error),
+  RestartProcess(fmt::format("{}; restarting to wait for free space", error),
                  /*disk_full=*/true);
 }
 
@@ -320,7 +319,7 @@ void Server::WatchDisk() {
     disk_hang_logged_at_ = now;
     spdlog::warn("slow disk: {}{}", hang->text,
                  phase_ == Phase::kShuttingDown
-                     ? "; the shutdown waits for it, and another signal ends kvd at once"
+                     ? "; this is delaying the shutdown; send another signal to exit immediately"
                      : "");
   }
   directory_loop_->Post([this] { directory_.Check(serving_); });
@@ -343,7 +342,7 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(admin_.Start());
   if (const absl::Status peer = api::CheckListenUrls(UrlStrings(config_.listen_peer_urls));
       !peer.ok())
-    return MakeStatus(peer.code(), "the peer port: {}", Message(peer));
+    return MakeStatus(peer.code(), "peer port: {}", Message(peer));
   if (config_.tracing.enabled && config_.tracing.collector) {
     spans_ = std::make_unique<tracing::SpanExporter>(
         tracing::SpanExporter::Parts{&runtime_, &metrics_, std::make_unique<TcpTransport>(),
@@ -499,7 +498,7 @@ void Server::Reload(const Config& now) {
   loop_->Post([this, quotas = now.services.quotas] {
     if (quotas == options_.quotas) return;
     if (services_) services_->DeclareQuotas(quotas);
-    spdlog::info("quotas changed: the settings now declare {}", quotas.size());
+    spdlog::info("quotas changed: {} now declared", quotas.size());
     options_.quotas = quotas;
   });
   const MutexLock lock(mutex_);

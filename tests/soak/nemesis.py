@@ -49,7 +49,7 @@ PHASE = 300  # About this many seconds. Both halves of a run need both phases, b
 OVERDUE = 75
 PATIENCE = 300  # Seconds until a repair has failed.
 IO_ERROR = "Input/output error"
-DISK_IS_FULL = "kvd restarts, and waits for free space"
+DISK_IS_FULL = "restarting to wait for free space"
 
 
 @dataclasses.dataclass

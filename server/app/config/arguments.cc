@@ -133,7 +133,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
     for (const std::string& given : option->results()) {
       const std::optional<std::string> value = ValueOf(given);
       if (!value && !is_optional && flag->type != cli::Type::kBool) {
-        return InvalidArgument("flag {0} needs a value; write {0}=VALUE, or see kvd --help-all",
+        return InvalidArgument("flag {0} needs a value; use {0}=VALUE, or see kvd --help-all",
                                origin);
       }
       // Report a misspelled flag that CLI11 has taken as the optional value of the previous flag.

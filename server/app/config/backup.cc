@@ -22,7 +22,7 @@ absl::Status ReadRestoreRevision(std::string_view text, std::optional<Revision>&
 absl::Status ReadClusterId(std::string_view text, uint64_t& target) {
   target = ParseNumber<uint64_t>(text, 16).value_or(0);
   return target != 0 ? absl::OkStatus()
-                     : InvalidArgument("must be an id that \"kvctl backup list\" prints");
+                     : InvalidArgument("must be a cluster ID from \"kvctl backup list\"");
 }
 
 // The error does not quote the URL, because a wrong one may contain a password.
@@ -49,22 +49,27 @@ Flags BackupFlags(Config& config) {
   backup::Options& options = config.backup.options;
   return {
       {"backup-url", Into(config.backup.url),
-       "where to back up all changes: s3://BUCKET/PREFIX or file:///PATH", "none", kBackupGroup},
+       "location of the continuous backup: s3://BUCKET/PREFIX or file:///PATH", "none",
+       kBackupGroup},
       ForSecurity({"backup-key-file", Into(config.backup.key_file),
-                   "keys that encrypt the backup; see kvctl backup key", "none", kBackupGroup}),
+                   "file with the backup encryption keys; see kvctl backup key", "none",
+                   kBackupGroup}),
       {"backup-interval", Into(options.interval, ReadDuration, absl::Milliseconds(100)),
-       "a write is in the backup after this time", "10s", kBackupGroup},
+       "how often new writes are uploaded to the backup", "10s", kBackupGroup},
       {"backup-retention", Into(options.retention, ReadLongDuration, absl::Seconds(1)),
-       "how far back a restore can go, at least", "7d", kBackupGroup},
+       "minimum period that the backup keeps for point-in-time recovery", "7d", kBackupGroup},
       {"backup-verify-interval",
        Into(options.verify_interval, ReadLongDuration, absl::ZeroDuration()),
-       "how often a member restores the backup to verify it; 0s: never", "24h", kBackupGroup},
+       "how often to verify the backup with a test restore; 0s disables verification", "24h",
+       kBackupGroup},
       {"restore-to-time", Into(config.backup.restore_target.time, ReadRestoreTime),
-       "with --restore-from=URL: restore the state of this time", "the newest", kBackupGroup},
+       "point in time to restore (RFC 3339); requires --restore-from=URL", "the latest",
+       kBackupGroup},
       {"restore-to-revision", Into(config.backup.restore_target.revision, ReadRestoreRevision),
-       "with --restore-from=URL: restore this revision", "the newest", kBackupGroup},
+       "revision to restore; requires --restore-from=URL", "the latest", kBackupGroup},
       {"restore-cluster-id", Into(config.backup.restore_cluster_id, ReadClusterId),
-       "with --restore-from=URL: the cluster to restore", "the only one", kBackupGroup},
+       "ID of the cluster to restore; requires --restore-from=URL",
+       "the only cluster in the backup", kBackupGroup},
   };
 }
 
@@ -76,12 +81,12 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
     RETURN_IF_ERROR(CheckStoreUrl("--restore-from", config.node.restore.from, sources));
   } else if (target.time || target.revision || backup.restore_cluster_id != 0) {
     return InvalidArgument(
-        "--restore-to-time, --restore-to-revision and --restore-cluster-id need the URL of a "
-        "continuous backup in --restore-from; add it, or remove them");
+        "--restore-to-time, --restore-to-revision and --restore-cluster-id require --restore-from "
+        "with the URL of a continuous backup");
   }
   if (target.time && target.revision) {
     return InvalidArgument(
-        "--restore-to-time and --restore-to-revision both choose a state; remove one");
+        "--restore-to-time and --restore-to-revision are mutually exclusive; remove one");
   }
   // Set the URL here already, because --dry-run needs it and never opens the store.
   config.node.restore.backup_url = backup.url;
@@ -92,15 +97,15 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
       config.node.restore.on_total_loss == OnTotalLoss::kRestore;
   if (backup.url.empty()) {
     if (config.node.restore.on_total_loss == OnTotalLoss::kRestore)
-      return InvalidArgument("--bootstrap-on-total-loss=restore needs --backup-url; add it");
+      return InvalidArgument("--bootstrap-on-total-loss=restore requires --backup-url");
     if (backup.key_file.empty() || restores_from_url) return absl::OkStatus();
     return InvalidArgument(
-        "--backup-key-file is set, but there is no backup without --backup-url; add it");
+        "--backup-key-file requires --backup-url; without it, nothing is backed up");
   }
   if (backup.key_file.empty()) {
     config.warnings.emplace_back(
-        "the backup is not encrypted, so whoever can read it has all data and the rights of root; "
-        "make a key with \"kvctl backup key\", and set --backup-key-file");
+        "the backup is not encrypted, so anyone who can read it gets all data and root "
+        "permissions; generate a key with \"kvctl backup key\" and set --backup-key-file");
   }
   return CheckStoreUrl("--backup-url", backup.url, sources);
 }

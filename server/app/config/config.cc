@@ -111,7 +111,7 @@ std::vector<Url> DeriveUrls(const ConfigSources& sources, std::string_view flag,
     if (!IsWildcard(url)) continue;
     url.host = sources.host_name.empty() ? "localhost" : absl::AsciiStrToLower(sources.host_name);
     config.warnings.push_back(fmt::format(
-        "{} is not set, and its default is {}; set it if others cannot reach that address", flag,
+        "{} is not set and defaults to {}; set it if other hosts cannot reach that address", flag,
         url.Text()));
   }
   return listen;
@@ -199,7 +199,8 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   const uint64_t largest_request = config.node.replica.raft.max_log_bytes / 4;
   if (largest_request >= config.services.request_bytes_max) return;
   config.warnings.push_back(fmt::format(
-      "--max-request-bytes={} needs --memory-bytes={}, but kvd has {}; it uses {}",
+      "--max-request-bytes={} requires --memory-bytes={}, but only {} bytes are available; "
+      "limiting requests to {} bytes",
       config.services.request_bytes_max, kRequestsInMemory * config.services.request_bytes_max,
       config.memory_bytes, largest_request));
   config.services.request_bytes_max = largest_request;
@@ -218,7 +219,7 @@ absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
     const std::string other = config.name + (config.as_etcd ? ".kvd" : ".etcd");
     if (sources.exists(other)) {
       return InvalidArgument(
-          "{0} exists, and --data-dir is not set. To use that data, set --data-dir={0}. To start "
+          "{0} exists, but --data-dir is not set. To use that data, set --data-dir={0}. To start "
           "without it, set --data-dir={1}",
           other, dir);
     }
@@ -232,10 +233,11 @@ absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
 // etcd, it overrides the flags. Otherwise kubeadm's first machine, whose flags list only itself,
 // would create a cluster of its own.
 absl::Status UsePendingMembers(std::string_view text, Config& config) {
-  const std::string found = fmt::format("{} has the members {}", config.etcd_dir, text);
+  const std::string found = fmt::format("{} lists the members {}", config.etcd_dir, text);
   std::vector<ListedMember> members;
   if (const absl::Status read = ReadMemberList(text, members); !read.ok()) {
-    return InvalidArgument("{}: {}; restore the backup with another list", found, Message(read));
+    return InvalidArgument("{}: {}; restore the backup again with a valid member list", found,
+                           Message(read));
   }
   // A lone member's stored name and URL may be placeholders, so keep its own flags and only drop
   // the other members from --initial-cluster.
@@ -243,7 +245,7 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
     const auto is_other = [&config](const ListedMember& each) { return each.name != config.name; };
     if (std::erase_if(config.initial_cluster, is_other) == 0) return absl::OkStatus();
     config.warnings.push_back(fmt::format(
-        "this member serves alone, because {} has no other member; that overrides "
+        "starting as a single-member cluster because {} lists no other members, which overrides "
         "--initial-cluster. Add the others with \"member add\" and empty data directories",
         config.etcd_dir));
     return absl::OkStatus();
@@ -255,7 +257,7 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
     return InvalidArgument("{}, but --name={}; set --name to one of them", found, config.name);
   }
   if (!config.initial_cluster.empty() && config.initial_cluster != members)
-    config.warnings.push_back(found + "; they override --initial-cluster");
+    config.warnings.push_back(found + ", which overrides --initial-cluster");
   config.name = self->name;
   config.initial_advertise_peer_urls = self->peer_urls;
   config.initial_cluster = std::move(members);
@@ -274,16 +276,16 @@ absl::Status FillRestoredList(const StoredMembers& stored, Config& config) {
   if (!text.ok()) return absl::OkStatus();
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
-    return InvalidArgument("{}, the --initial-cluster of the restore: {}; correct the file", path,
-                           Message(read));
+    return InvalidArgument("{} (the --initial-cluster saved by the restore): {}; correct the file",
+                           path, Message(read));
   }
   if (restored.size() < 2) return absl::OkStatus();
   if (!config.initial_cluster.empty()) {
     if (stored.has_member) return absl::OkStatus();
-    config.warnings.push_back(fmt::format(
-        "this member founds a cluster alone, because --initial-cluster lists no other; the backup "
-        "was restored for the members {}",
-        Trim(*text)));
+    config.warnings.push_back(
+        fmt::format("bootstrapping a single-member cluster because --initial-cluster lists no "
+                    "other members, although the backup was restored for the members {}",
+                    Trim(*text)));
     return absl::OkStatus();
   }
   const auto self = std::ranges::find(restored, config.name, &ListedMember::name);
@@ -370,8 +372,8 @@ absl::Status CheckReloads(const Flags& flags, const Settings& runtime) {
       if (flag.reloadable) reload.push_back(flag.name);
     }
     return InvalidArgument(
-        "{} cannot change while kvd runs; --runtime-config-file may only contain {}; "
-        "move this one to --config-file",
+        "{} cannot be changed at runtime; --runtime-config-file may only contain {}; move this "
+        "setting to --config-file",
         given.origin, fmt::join(reload, ", "));
   }
   return absl::OkStatus();
@@ -397,8 +399,8 @@ absl::Status MatchListed(const ConfigSources& sources, Config& config) {
     return absl::OkStatus();
   }
   return InvalidArgument(
-      "--initial-cluster lists {} with the URLs {}, but "
-      "--initial-advertise-peer-urls={}; make them equal",
+      "--initial-cluster lists {} with the URLs {}, but --initial-advertise-peer-urls={}; they "
+      "must match",
       config.name, fmt::join(UrlStrings(self->peer_urls), ","),
       fmt::join(UrlStrings(advertised), ","));
 }
@@ -410,8 +412,8 @@ absl::Status FillOwnEntry(const ConfigSources& sources, bool has_data, Config& c
   if (listed.ok() || !has_data) return listed;
   config.node.bootstrap.initial_cluster_error = listed;
   config.warnings.push_back(
-      fmt::format("--initial-cluster is ignored, because {} has the data of a member, and the "
-                  "cluster knows its members; it differs from --initial-advertise-peer-urls",
+      fmt::format("--initial-cluster does not match --initial-advertise-peer-urls; ignoring it "
+                  "because {} already belongs to a cluster member",
                   config.data_dir));
   std::erase_if(config.initial_cluster,
                 [&config](const ListedMember& other) { return other.name == config.name; });
@@ -441,14 +443,15 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     if (dir != used && sources.exists(files + "/member") &&
         !std::filesystem::equivalent(dir, used, error)) {
       return InvalidArgument(
-          "{0} is ignored beside --config-file, as in etcd, but {1} holds a member of kvd. To use "
+          "{0} is ignored when --config-file is set, as in etcd, but {1} contains kvd data. To use "
           "that data, set data-dir: {1} in the file. To use {2}, remove {0}",
           ignored->second.origin, dir, used);
     }
   }
   std::erase_if(settings, [&](const auto& each) {
     if (!IsEtcdFlag(*FindFlag(flags, each.first), each.second.value)) return false;
-    config.warnings.push_back(each.second.origin + " is ignored beside --config-file, as in etcd");
+    config.warnings.push_back(each.second.origin +
+                              " is ignored when --config-file is set, as in etcd");
     return true;
   });
   return absl::OkStatus();
@@ -525,8 +528,8 @@ absl::Status RefuseBitnamiPassword(const Variables& environment, const Config& c
   for (const char* name : {"ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"}) {
     if (!environment.contains(name) || environment.at(name).empty()) continue;
     return InvalidArgument(
-        "{} is a setting of Bitnami's image, which kvd does not support; name a file with the "
-        "password in --auth-root-password-file. Also set --data-dir to the old data, which that "
+        "{} is a setting of Bitnami's image, which kvd does not support; put the password in a "
+        "file and set --auth-root-password-file. Also set --data-dir to the old data, which that "
         "image keeps in /bitnami/etcd/data",
         name);
   }
@@ -561,8 +564,8 @@ absl::Status Validate(const Config& config) {
   const uint64_t log_bytes = config.node.replica.raft.max_log_bytes;
   if (log_bytes < 4 * config.services.request_bytes_max) {
     return InvalidArgument(
-        "--max-request-bytes={} is too large for --memory-bytes={}: the log gets {} bytes of it "
-        "and must hold 4 requests; raise --memory-bytes or lower --max-request-bytes",
+        "--max-request-bytes={} is too large for --memory-bytes={}: the Raft log gets {} bytes and "
+        "must hold 4 requests; raise --memory-bytes or lower --max-request-bytes",
         config.services.request_bytes_max, config.memory_bytes, log_bytes);
   }
   return absl::OkStatus();
@@ -579,8 +582,7 @@ void DeriveLeaderPriority(Config& config) {
     } else if (std::ranges::count(listed, name, &ListedMember::name) == 0 &&
                !name.starts_with(discovery.statefulset + "-")) {
       config.warnings.push_back(fmt::format(
-          "--leader-priority names {}, but the other settings list no such member; check the name",
-          name));
+          "--leader-priority names {}, but no such member is configured; check the name", name));
     }
   }
 }

@@ -47,7 +47,7 @@ absl::Status ReadDeclaredQuotas(std::string_view text, std::vector<Quota>& targe
     for (const auto& entry : map) {
       Quota& quota = target.emplace_back(Quota{.prefix = entry.first.Scalar()});
       const absl::Status read = ReadQuotaLimits(entry.second, quota);
-      if (!read.ok()) return InvalidArgument("the quota of {}: {}", quota.prefix, Message(read));
+      if (!read.ok()) return InvalidArgument("quota for {}: {}", quota.prefix, Message(read));
     }
   } catch (const YAML::Exception& error) {
     return InvalidArgument("not valid YAML: {}", error.msg);

@@ -24,7 +24,7 @@ constexpr char kNamespaceFile[] = "/var/run/secrets/kubernetes.io/serviceaccount
 
 constexpr std::string_view kDiscoveryGroup = "Discovery";
 constexpr std::string_view kKubernetes = "Kubernetes";
-constexpr std::string_view kStopping = "Stopping";
+constexpr std::string_view kStopping = "Shutdown";
 constexpr std::string_view kRecovery = "Recovery";
 
 // Parses a peer address: host, host:port or a URL. `scheme` applies unless `text` is a URL.
@@ -57,7 +57,7 @@ absl::Status ReadJoin(std::string_view text, Config& config) {
     const absl::StatusOr<Url> url = ReadPeer(entry, DefaultScheme(config.peer_tls));
     if (!url.ok()) {
       return InvalidArgument(
-          "\"{}\" must be host, host:port or http://host:port, with or without a name= before it",
+          "\"{}\" must be host, host:port or http://host:port, optionally prefixed with name=",
           entry);
     }
     if (IsWildcard(*url)) {
@@ -76,7 +76,7 @@ absl::Status ReadJoin(std::string_view text, Config& config) {
     }
   }
   if (list.size() > raft::kVotersMax) {
-    return InvalidArgument("must list at most {} members; others can join them", raft::kVotersMax);
+    return InvalidArgument("must list at most {} members; more can join later", raft::kVotersMax);
   }
   config.discovery.join = std::move(list);
   return absl::OkStatus();
@@ -143,7 +143,7 @@ absl::Status ReadForce(std::string_view text, Config& config) {
   config.force_cluster_id = ParseNumber<uint64_t>(id, 16).value_or(0);
   if (config.force_cluster_id == 0) {
     return InvalidArgument(
-        "must be NAME=CLUSTER: the surviving member and the id of the lost cluster; \"kvctl "
+        "must be NAME=CLUSTER: the surviving member and the ID of the lost cluster; \"kvctl "
         "recover plan\" prints both");
   }
   config.force_name = text.substr(0, equals);
@@ -252,8 +252,8 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     if (config.initial_advertise_peer_urls.empty()) config.initial_advertise_peer_urls = {url};
     if (config.initial_advertise_peer_urls != slot->peer_urls) {
       return InvalidArgument(
-          "--join lists {} with the address {}, but --initial-advertise-peer-urls={}; "
-          "make them equal",
+          "--join lists {} with the address {}, but --initial-advertise-peer-urls={}; they must "
+          "match",
           config.name, url.Text(), config.initial_advertise_peer_urls.front().Text());
     }
   } else {
@@ -318,8 +318,8 @@ Flags DiscoveryFlags(Config& config) {
   using enum cli::Type;
   return {
       {"join", Into(config, ReadJoin).As(kList),
-       "[name=]host[:port],...: the members that create the cluster; others join them", "none",
-       kDiscoveryGroup},
+       "initial members, as [name=]host[:port],...; a host that is not listed joins their cluster",
+       "none", kDiscoveryGroup},
       {"membership-timeout",
        Into(config.node.membership.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
        "downtime before a member is replaced; surplus pods are removed after 3x as long", "10s",
@@ -327,18 +327,19 @@ Flags DiscoveryFlags(Config& config) {
       {"max-voters", IntoNumber(config.node.membership.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; set the same value on all members", "7", kDiscoveryGroup},
       {"standby-learners", Into(config.node.membership.reconciler.standby_learners),
-       "accept more members than --max-voters, as standbys: they serve clients, but do not vote",
-       "false", kDiscoveryGroup},
+       "keep members beyond --max-voters as standbys, which serve clients but do not vote", "false",
+       kDiscoveryGroup},
 
       {"kubernetes-statefulset", Into(config.discovery.statefulset, ReadKubernetesName),
        "StatefulSet whose pods are the members; --name is the pod name", "none", kKubernetes},
       {"kubernetes-namespace", Into(config.discovery.kubernetes_namespace, ReadKubernetesName),
        "namespace of the StatefulSet", "the pod's namespace", kKubernetes},
       {"kubernetes-node", Into(config.discovery.kubernetes_node),
-       "node that runs this pod; kvctl check cluster reports voters that share one", "none",
-       kKubernetes},
+       "name of this pod's node, so that kvctl check cluster can report voters on the same node",
+       "none", kKubernetes},
       {"helm-chart", Into(config.discovery.helm_chart),
-       "installed chart, for the commands of kvctl recover plan: a file or oci://NAME:VERSION",
+       "Helm chart to use in the commands that kvctl recover plan prints: a file or "
+       "oci://NAME:VERSION",
        "kvd-<version>.tgz", kKubernetes},
       {"kubernetes-peer-service", Into(config.discovery.peer_service, ReadKubernetesName),
        "headless Service that gives each pod a DNS name", "<statefulset>-peer", kKubernetes},
@@ -350,29 +351,27 @@ Flags DiscoveryFlags(Config& config) {
       {"bootstrap-marker", Into(config.discovery.marker, ReadEither, "configmap", "none"),
        "where to record that the cluster exists: configmap (<statefulset>-cluster) or none",
        "configmap", kKubernetes},
-      ForSecurity(
-          {"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
-           "Secret in which the members keep their keys for TLS; they fill it if it is empty",
-           "none", kKubernetes}),
+      ForSecurity({"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
+                   "Secret that holds the peer secret; generated automatically if empty", "none",
+                   kKubernetes}),
       ForSecurity(
           {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
-           "Secret that the members copy to --auth-root-password-file; they fill it if it is empty",
+           "Secret with the root password, copied to --auth-root-password-file; generated if empty",
            "none", kKubernetes}),
-      ForSecurity(
-          {"auto-tls-secret-name", Into(config.discovery.ca_secret_name, ReadKubernetesName),
-           "Secret with the CA that signs for --auto-tls; the members fill it if it is empty",
-           "none", kKubernetes}),
+      ForSecurity({"auto-tls-secret-name",
+                   Into(config.discovery.ca_secret_name, ReadKubernetesName),
+                   "Secret that holds the CA for --auto-tls; generated automatically if empty",
+                   "none", kKubernetes}),
 
       {"force-new-cluster", Into(config, ReadForce).As(kOptional),
-       "NAME=CLUSTER[:discard-newer][:NUMBER]: member NAME replaces a cluster that lost its "
-       "quorum; see kvctl recover plan",
+       "recover from quorum loss using member NAME's data: NAME=CLUSTER[:discard-newer][:NUMBER]; "
+       "see kvctl recover plan",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.restore.on_total_loss, ReadOnTotalLoss),
-       "if all members lost their data: halt, or restore from --backup-url",
+       "what to do if all members have lost their data: halt, or restore from --backup-url",
        "halt; pods with neither volumes nor a backup start empty", kRecovery},
       {"restore-from", Into(config.node.restore.from, ReadPath),
-       "file or URL of a backup to create the cluster from, or - to wait for one; needs --join or "
-       "Kubernetes",
+       "backup file or URL to bootstrap from, or - to wait for one; requires --join or Kubernetes",
        "none", kRecovery},
       {"restore-bump-revision", IntoNumber(config.node.restore.options.bump, 0, uint64_t{1} << 62),
        "number added to the backup's revision; older revisions read as compacted", "1000000000",
@@ -382,12 +381,13 @@ Flags DiscoveryFlags(Config& config) {
        "how long to serve clients after SIGTERM while reporting \"not ready\"", "0s", kStopping},
       {"shutdown-guard-max-wait",
        Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration()),
-       "maximum wait until the other members have a quorum; 0s: do not wait", "0s", kStopping},
+       "how long to delay shutdown until the other members have a quorum; 0s disables the wait",
+       "0s", kStopping},
       {"shutdown-drain-timeout", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration()),
-       "maximum wait for requests in flight", "5s", kStopping},
+       "how long to wait for in-flight requests during shutdown", "5s", kStopping},
       {"termination-grace-period",
        Into(config.stop.grace_period, ReadDuration, absl::ZeroDuration()),
-       "time after SIGTERM until the platform kills the process; 0s: never", "0s", kStopping},
+       "time between SIGTERM and the platform's SIGKILL; 0s means no limit", "0s", kStopping},
   };
 }
 
@@ -396,8 +396,8 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   if (!discovery.on()) {
     if (config.node.restore.from.empty()) return absl::OkStatus();
     return InvalidArgument(
-        "--restore-from={} needs --join or --kubernetes-statefulset; without them, "
-        "prepare the data directory with \"kvctl {} restore\"",
+        "--restore-from={} requires --join or --kubernetes-statefulset; without them, prepare the "
+        "data directory with \"kvctl {} restore\"",
         config.node.restore.from,
         IsObjectStoreUrl(config.node.restore.from) ? "backup" : "snapshot");
   }
@@ -412,8 +412,8 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {
   }
   if (config.node.bootstrap.cluster_exists) {
     return InvalidArgument(
-        "--initial-cluster-state=existing needs --initial-cluster; remove it, because "
-        "{} detects an existing cluster",
+        "--initial-cluster-state=existing requires --initial-cluster; remove it, because {} "
+        "detects an existing cluster automatically",
         flag);
   }
   for (const Url& url : config.initial_advertise_peer_urls) {

@@ -68,7 +68,7 @@ FlagResult ReadLogOutputs(std::string_view text, Config& config) {
   std::vector<std::string> outputs;
   for (std::string output : SplitList(text)) {
     if (output == "systemd/journal") {
-      result = Adjusted("kvd writes to standard error, which systemd passes to its journal");
+      result = Adjusted("logging to standard error instead, which systemd forwards to the journal");
     }
     if (output.starts_with("file://")) output.erase(0, std::string_view("file://").size());
     if (output == "/dev/stdout") output = "stdout";
@@ -83,7 +83,7 @@ FlagResult ReadLogOutputs(std::string_view text, Config& config) {
 
 // Reads etcd's {"maxsize": MIB, "maxbackups": FILES, …}. As in etcd, 0 means the default.
 FlagResult ReadLogRotation(std::string_view text, Config& config) {
-  if (!config.logging.rotation) return Adjusted("it has no effect without --enable-log-rotation");
+  if (!config.logging.rotation) return Adjusted("has no effect without --enable-log-rotation");
   LogRotation& rotation = *config.logging.rotation;
   constexpr char kForm[] = R"(must be JSON such as {"maxsize": 100, "maxbackups": 5})";
   std::vector<std::string> ignored;
@@ -107,7 +107,7 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
     return InvalidArgument(kForm);
   }
   if (ignored.empty()) return absl::OkStatus();
-  return Adjusted(fmt::format("kvd uses only maxsize and maxbackups, and ignores {}",
+  return Adjusted(fmt::format("only maxsize and maxbackups are supported; ignoring {}",
                               fmt::join(ignored, ", ")));
 }
 
@@ -130,7 +130,7 @@ constexpr std::string_view kCluster = "Cluster";
 constexpr std::string_view kConsensus = "Consensus";
 constexpr std::string_view kLimits = "Limits";
 constexpr std::string_view kLogging = "Logging";
-constexpr std::string_view kTraces = "Traces";
+constexpr std::string_view kTraces = "Tracing";
 constexpr std::string_view kOther = "Other";
 
 absl::Status ReadMemberName(std::string_view text, Config& config) {
@@ -192,22 +192,21 @@ FlagResult ReadCollector(std::string_view text, std::optional<Url>& target) {
     return absl::OkStatus();
   }
   target.reset();
-  return Adjusted(
-      "kvd exports no traces; give HOST:PORT or unix://PATH of a collector without TLS");
+  return Adjusted("tracing is disabled; the address must be HOST:PORT or unix://PATH, without TLS");
 }
 
 FlagResult ReadSamplingRate(std::string_view text, tracing::Settings& target) {
   absl::Status status = ReadNumber(text, 0U, tracing::kSampleAll, "", target.sampling_rate);
   // Like etcd, reject an invalid rate only if tracing is enabled.
   if (status.ok() || target.enabled) return status;
-  return Adjusted("it has no effect without --enable-distributed-tracing");
+  return Adjusted("has no effect without --enable-distributed-tracing");
 }
 
 absl::Status ReadAuditPrefix(std::string_view text, Config& config) {
   config.services.audit.read_prefixes = SplitList(text);
   return text.empty() || !config.logging.audit_output.empty()
              ? absl::OkStatus()
-             : InvalidArgument("needs --audit-log");
+             : InvalidArgument("requires --audit-log");
 }
 
 }  // namespace
@@ -232,7 +231,7 @@ absl::Status ReadAutoCompaction(Config& config) {
     // The mode is "revision", but the value is a duration. Only warn, because etcd accepts this: it
     // takes the nanoseconds as the number of revisions to keep, and so never compacts.
     config.warnings.push_back(
-        settings + " compacts nothing; give a number of revisions, or use the mode periodic");
+        settings + " never compacts; specify a number of revisions, or use periodic mode");
   }
   return absl::OkStatus();
 }
@@ -246,86 +245,88 @@ Flags UsedFlags(Config& config) {
   using enum cli::Type;
   return {
       {"name", Into(config, ReadMemberName), "unique name of this member", "default", kMember},
-      {"data-dir", Into(config.data_dir), "directory for the log and the data",
+      {"data-dir", Into(config.data_dir), "path to the data directory",
        config.as_etcd ? "<name>.etcd" : "<name>.kvd", kMember},
       {"wal-dir", Into(config, ReadWalDir),
-       "where etcd has kept its log; kvd reads it only to convert etcd's data directory",
+       "path to etcd's WAL directory; only read when converting an etcd data directory",
        "<data-dir>/member/wal", kMember},
       {"listen-client-urls", Into(config.listen_client_urls, ReadListenUrls),
-       "addresses on which to accept client requests", "http://localhost:2379", kMember},
+       "URLs to listen on for client traffic", "http://localhost:2379", kMember},
       {"listen-client-http-urls", Into(config.listen_client_http_urls, ReadListenUrls),
-       "separate addresses for JSON, probes and metrics; --listen-client-urls then serve only gRPC",
+       "separate URLs for JSON, probes and metrics; --listen-client-urls then serve only gRPC",
        "none", kMember},
       {"advertise-client-urls", Into(config.advertise_client_urls, ReadUrls),
-       "addresses at which clients can reach this member", "same as --listen-client-urls", kMember},
+       "URLs that clients use to reach this member", "same as --listen-client-urls", kMember},
       {"listen-peer-urls", Into(config.listen_peer_urls, ReadListenUrls),
-       "addresses on which to accept connections from other members", "http://localhost:2380",
-       kMember},
+       "URLs to listen on for peer traffic", "http://localhost:2380", kMember},
       {"listen-metrics-urls", Into(config.listen_metrics_urls, ReadListenUrls),
-       "addresses of the admin port: health probes, /version, /metrics", "none", kMember},
+       "URLs of the admin port, which serves health probes, /version and /metrics", "none",
+       kMember},
       {"enable-grpc-gateway", Into(config.services.json_gateway),
        "serve the API as JSON under /v3/ on the client port", "true", kMember},
       {"console", Into(config.services.console),
        "serve the web console: /ui/ on the client port, / on the admin port", "true", kMember},
       {"console-read-only", Into(config.console_read_only),
-       "the console does not offer to change keys; the API still does", "false", kMember},
+       "disable editing in the web console; does not restrict the API", "false", kMember},
       {"cors", Into(config.services.http.allowed_origins, ReadOrigins),
-       "origins of web pages that may use the client port; * allows all", "none", kMember},
+       "origins allowed to make cross-origin (CORS) requests to the client port; * allows all",
+       "none", kMember},
       ForSecurity({"host-whitelist", Into(config.services.http.allowed_hosts, ReadHostAllowList),
-                   "host names that HTTP requests without TLS may use; does not apply to gRPC", "*",
+                   "host names accepted in plaintext HTTP requests; does not apply to gRPC", "*",
                    kMember}),
       {"initial-advertise-peer-urls", Into(config.initial_advertise_peer_urls, ReadUrls),
-       "addresses at which other members can reach this one", "same as --listen-peer-urls",
-       kCluster},
+       "URLs that other members use to reach this member", "same as --listen-peer-urls", kCluster},
       {"initial-cluster", Into(config.initial_cluster, ReadMemberList),
-       "all members of a new cluster: name=http://host:port,...", "this member alone", kCluster},
+       "initial members of a new cluster: name=http://host:port,...", "only this member", kCluster},
       {"initial-cluster-token", Into(config, ReadInitialClusterToken),
-       "identifies the new cluster; must be the same on all its members", "kvd-cluster", kCluster},
+       "token that identifies a new cluster; must be the same on all initial members",
+       "kvd-cluster", kCluster},
       {"initial-cluster-state", Into(config, ReadInitialClusterState),
-       "new: create a cluster; existing: join a cluster after \"kvctl member add\"", "new",
+       "new to bootstrap a cluster, or existing to join one after \"kvctl member add\"", "new",
        kCluster},
       {"heartbeat-interval", Into(config.node.replica.tick, ReadMilliseconds, 10000),
-       "milliseconds between heartbeats of the leader; up to twice as many while it is idle", "100",
+       "time between leader heartbeats, in milliseconds; up to twice as long when idle", "100",
        kConsensus},
       {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),
        "time without a leader before an election starts, in milliseconds", "1000", kConsensus},
       {"leader-priority", Into(config, ReadLeaderPriority),
-       "the healthy voter with the highest number leads: 0 to 1000, or a list such as m1=2,m3=0",
+       "0 to 1000, or a list such as m1=2,m3=0; the healthy voter with the highest priority leads",
        "1", kConsensus},
       {"busy-poll", Into(config.busy_poll),
-       "lower the latency of frequent requests: threads poll for a moment before they sleep",
-       "true, unless there is a CPU limit or only one processor", kLimits},
+       "poll briefly before sleeping, which uses more CPU to reduce the latency of frequent "
+       "requests",
+       "true, unless there is a CPU limit or only one CPU", kLimits},
       {"quota-backend-bytes",
        IntoNumber(config.services.quota_bytes, INT64_MIN, INT64_MAX, "bytes"),
-       "maximum size of the data in bytes; 0: two fifths of the disk", "0", kLimits, kReloads},
+       "maximum size of the data in bytes; 0 means 40% of the disk", "0", kLimits, kReloads},
       {"quotas", Into(config.services.quotas, ReadDeclaredQuotas).As(cli::Type::kString),
-       "quotas of prefixes in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",
+       "per-prefix quotas in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",
        "none", kLimits, kReloads},
       {"public-quota-prefixes", Into(config.services.public_quota_prefixes),
-       "name the prefixes of quotas in metrics and problems, even if clients need a login", "false",
-       kLimits},
+       "show quota prefixes in metrics and status problems even if authentication is enabled",
+       "false", kLimits},
       {"max-request-bytes", IntoClamped(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
        "maximum size of a client request in bytes", "1572864", kLimits},
       {"max-key-bytes", IntoClamped(config.services.key_bytes_max, 1024, 64 << 20, "bytes"),
-       "maximum size of the key of a put in bytes", "16384", kLimits},
+       "maximum size of a key in a put request, in bytes", "16384", kLimits},
       {"max-txn-ops", IntoClamped(config.services.txn_ops_max, 0, 1000000),
        "maximum number of operations in a transaction", "128", kLimits},
       {"auto-compaction-mode", Into(config, ReadAutoCompactionMode),
        "unit of --auto-compaction-retention: periodic (time) or revision (number)", "periodic",
        kLimits},
       {"auto-compaction-retention", Into(config.auto_compaction_retention),
-       "history to keep: hours, a duration such as 30m, or a number of revisions; 0: everything",
-       "0", kLimits},
+       "history to keep: hours, a duration such as 30m, or a number of revisions; 0 keeps all", "0",
+       kLimits},
       {"compact-hash-check-time",
        IntoClamped(config.node.repair.state_check_interval, absl::Seconds(1)),
-       "interval between comparisons of the members' data", "1m", kLimits},
+       "how often members compare hashes of their data to detect corruption", "1m", kLimits},
       {"scrub-interval",
        Into(config.node.repair.scrub_interval, ReadLongDuration, absl::ZeroDuration()),
-       "time in which the member reads all its files once, to find damage; 0s: never", "24h",
+       "how often to read all data files to detect corruption; 0s disables scrubbing", "24h",
        kLimits},
       {"snapshot-format", Into(config.services.snapshot_format, ReadSnapshotFormat),
-       "format of the file that \"snapshot save\" gets: kvd, or etcd for etcdutl",
-       "kvd; etcd under the name etcd", kLimits},
+       "file format for \"snapshot save\": kvd, or etcd for etcdutl",
+       "kvd; etcd if invoked as etcd", kLimits},
       {"max-learners", IntoClamped(config.services.learners_max, 0, raft::kMembersMax),
        "maximum number of learners added with \"member add --learner\"", "1", kLimits},
       {"max-concurrent-streams", Into(config, ReadMaxConcurrentStreams),
@@ -340,45 +341,46 @@ Flags UsedFlags(Config& config) {
        "how long to wait for the ping response before closing the connection", "20s", kLimits},
       {"watch-progress-notify-interval",
        IntoClamped(config.services.watch_progress_interval, absl::Milliseconds(1)),
-       "interval of progress notifications to idle watchers that requested them", "10m", kLimits},
+       "how often to send progress notifications to idle watchers that request them", "10m",
+       kLimits},
       {"memory-bytes",
        IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes"),
-       "memory for the log, write buffers and caches, in bytes",
-       "half of the container's limit, or an eighth of the machine: 180 MiB to 2 GiB", kLimits},
+       "memory for the Raft log, write buffers and caches, in bytes",
+       "50% of the container's limit, or else 12.5% of RAM, from 180 MiB to 2 GiB", kLimits},
       {"log-level", Into(config.logging.level, ReadLogLevel),
-       "minimum level of log lines: debug, info, warn or error", "info", kLogging, kReloads},
-      {"log-format", Into(config.logging.format, ReadLogFormat), "form of log lines: text or json",
+       "minimum log level: debug, info, warn or error", "info", kLogging, kReloads},
+      {"log-format", Into(config.logging.format, ReadLogFormat), "log format: text or json",
        config.as_etcd ? "json" : "text", kLogging},
       {"log-outputs", Into(config, ReadLogOutputs).As(kList),
        "where to write the log: stderr, stdout, or the path of a file", "stderr", kLogging},
       {"enable-log-rotation", Into(config, ReadEnableLogRotation).As(kBool),
-       "start a new log file when the current one is full", "false", kLogging},
+       "rotate log files when they reach their maximum size", "false", kLogging},
       {"log-rotation-config-json", Into(config, ReadLogRotation),
-       "size of a log file in MiB, and number of old files to keep; 0 files: 10000",
+       "maximum log file size in MiB, and number of old files to keep (0 means 10000)",
        R"({"maxsize": 100, "maxbackups": 0})", kLogging},
       {"warning-unary-request-duration",
        IntoClamped(config.services.slow_request, absl::Microseconds(1)),
-       "log requests that take longer, with their caller and where the time went", "300ms",
-       kLogging},
+       "log requests slower than this, with the client and a latency breakdown", "300ms", kLogging},
       {"slow-member-tolerance",
        Into(config.services.slow_tolerance, ReadDuration, absl::ZeroDuration()),
-       "status, alerts and readiness ignore a shorter delay of this member", "0s", kLogging},
-      {"audit-log", Into(config.logging.audit_output),
-       "file (or stdout) that gets a JSON line for each write and each administrative call", "none",
+       "delay below which status, alerts and readiness do not report this member as slow", "0s",
        kLogging},
+      {"audit-log", Into(config.logging.audit_output),
+       "audit log file (or stdout), with one JSON line for each write and administrative call",
+       "none", kLogging},
       {"audit-prefix", Into(config, ReadAuditPrefix).As(kList),
-       "prefixes of keys whose reads --audit-log also gets", "none", kLogging},
+       "key prefixes whose reads are also recorded in the audit log", "none", kLogging},
       {"enable-distributed-tracing", Into(config.tracing.enabled),
-       "send the spans of requests to an OpenTelemetry collector", "false", kTraces},
+       "export request traces to an OpenTelemetry collector", "false", kTraces},
       {"distributed-tracing-address", Into(config.tracing.collector, ReadCollector),
-       "address at which the collector accepts OTLP over gRPC, without TLS", "localhost:4317",
-       kTraces},
+       "address of the collector (OTLP over gRPC, without TLS)", "localhost:4317", kTraces},
       {"distributed-tracing-service-name", Into(config.tracing.service_name),
-       "service.name of the spans", "kvd; etcd under the name etcd", kTraces},
+       "service.name attribute of exported spans", "kvd; etcd if invoked as etcd", kTraces},
       {"distributed-tracing-instance-id", Into(config.tracing.instance_id),
-       "service.instance.id of the spans", "same as --name", kTraces},
+       "service.instance.id attribute of exported spans", "same as --name", kTraces},
       {"distributed-tracing-sampling-rate", Into(config.tracing, ReadSamplingRate),
-       "how many of a million requests without a traceparent get spans", "0", kTraces},
+       "number of requests to trace per million; applies to requests without a traceparent", "0",
+       kTraces},
   };
 }
 
@@ -388,11 +390,11 @@ Flags UsedFlags(Config& config) {
 Flags ForeignFlags() {
   using enum FlagSupport;
   using enum cli::Type;
-  constexpr std::string_view kStorage = "kvd has another storage engine";
+  constexpr std::string_view kStorage = "kvd uses a different storage engine";
   constexpr std::string_view kLogLevel = "use --log-level instead";
-  constexpr std::string_view kSnapshots = "kvd makes a snapshot when a member needs one";
+  constexpr std::string_view kSnapshots = "kvd creates snapshots on demand";
   constexpr std::string_view kHashes = "members compare their data every --compact-hash-check-time";
-  constexpr std::string_view kLeases = "kvd always saves the remaining time of leases";
+  constexpr std::string_view kLeases = "kvd always checkpoints lease TTLs";
   constexpr std::string_view kNoV2 = "kvd has no v2 API";
   constexpr std::string_view kAlways = "this is always on";
   constexpr std::string_view kProxy = "kvd has no proxy mode";
@@ -401,9 +403,9 @@ Flags ForeignFlags() {
       {"snapshot-count", kIgnored, kString, kSnapshots},
       {"snapshot-catchup-entries", kIgnored, kString, kSnapshots},
       {"max-snapshots", kIgnored, kString, "kvd keeps no snapshots"},
-      {"max-wals", kIgnored, kString, "--memory-bytes limits the log"},
+      {"max-wals", kIgnored, kString, "--memory-bytes limits the size of the Raft log"},
       {"initial-election-tick-advance", kIgnored, kBool,
-       "after a restart, a member always asks for votes early"},
+       "a restarted member always starts its first election early"},
       {"pre-vote", kIgnored, kBool, kAlways},
       {"strict-reconfig-check", kIgnored, kBool, kAlways},
       {"corrupt-check-time", kIgnored, kString, kHashes},
@@ -414,7 +416,7 @@ Flags ForeignFlags() {
       {"experimental-stop-grpc-service-on-defrag", kIgnored, kBool, kStorage},
       {"experimental-txn-mode-write-with-shared-buffer", kIgnored, kBool, kStorage},
       {"next-cluster-version-compatible", kIgnored, kBool, kStorage},
-      {"downgrade-check-time", kIgnored, kString, "an enabled downgrade changes nothing in kvd"},
+      {"downgrade-check-time", kIgnored, kString, "enabling a downgrade has no effect in kvd"},
       {"feature-gates", kIgnored, kString, "kvd has no feature gates"},
       {"compaction-batch-limit", kIgnored, kString, kStorage},
       {"compaction-sleep-interval", kIgnored, kString, kStorage},
@@ -431,7 +433,7 @@ Flags ForeignFlags() {
       {"socket-reuse-address", kIgnored, kBool, "kvd always reuses addresses"},
       {"raft-read-timeout", kIgnored, kString, "kvd has no such timeout"},
       {"raft-write-timeout", kIgnored, kString, "kvd has no such timeout"},
-      {"enable-pprof", kIgnored, kBool, "it profiles Go programs"},
+      {"enable-pprof", kIgnored, kBool, "pprof only applies to Go programs"},
       {"metrics", kIgnored, kString, "kvd always exports all metrics"},
       {"logger", kIgnored, kString, "use --log-format and --log-outputs instead"},
       {"log-package-levels", kIgnored, kString, kLogLevel},
@@ -481,9 +483,9 @@ Flags MakeFlags(Config& config) {
   std::ranges::transform(SecurityFlags(config), std::back_inserter(flags), ForSecurity);
   std::ranges::move(DiscoveryFlags(config), std::back_inserter(flags));
   std::ranges::move(BackupFlags(config), std::back_inserter(flags));
-  flags.emplace_back("config-file", Binding(), "YAML file with settings", "none", kOther);
+  flags.emplace_back("config-file", Binding(), "path to a YAML configuration file", "none", kOther);
   flags.emplace_back("runtime-config-file", Binding(),
-                     "YAML file with settings that can change while kvd runs", "none", kOther);
+                     "YAML file with settings that are reloaded at runtime", "none", kOther);
   std::ranges::move(ForeignFlags(), std::back_inserter(flags));
   std::ranges::move(RemovedFlags(config), std::back_inserter(flags));
   return flags;
@@ -530,23 +532,23 @@ std::string ShortHelp() {
 
 Usage: kvd [--flag=value]...
 
-Start one member, which only this machine can reach, at localhost:2379:
+Start a single member that listens only on localhost:2379:
   kvd --data-dir ./data
 
-Start a cluster without TLS or a login, with this command on each host:
+Start a cluster without TLS or authentication (run this on each host):
   kvd --join host1,host2,host3 --data-dir /var/lib/kvd
 
-For production, write settings with TLS and a login, and follow the steps shown:
+For production, generate a configuration with TLS and authentication:
   kvctl init host1 host2 host3
 
 Common flags:
-    --data-dir DIR                   where this member keeps its data
-    --join HOST,...                  the members that create the cluster
-    --listen-client-urls URL,...     where clients connect
-    --auto-compaction-retention 1h   how long old values stay (default: forever)
-    --backup-url URL                 back up all changes to S3 or a directory
+    --data-dir DIR                   path to the data directory
+    --join HOST,...                  initial members of the cluster
+    --listen-client-urls URL,...     URLs to listen on for client traffic
+    --auto-compaction-retention 1h   how long to keep history (default: forever)
+    --backup-url URL                 back up continuously to S3 or a directory
     --config-file FILE               read settings from a YAML file
-    --dry-run                        only print what a start would do
+    --dry-run                        print what kvd would do at startup and exit
     --help-all                       list all flags
 
 Use kvctl to put and get keys. The web console is at http://localhost:2379/ui/.
@@ -555,17 +557,17 @@ Use kvctl to put and get keys. The web console is at http://localhost:2379/ui/.
 
 std::string FullHelp(const Flags& flags) {
   std::string text = ShortHelp() + R"(
-A setting can be given in five places. The first place in this list wins:
+Settings are read from these sources, in order of precedence:
   1. a flag, for example --data-dir
   2. an environment variable, for example KVD_DATA_DIR
-  3. the YAML file of --runtime-config-file; only log-level, quota-backend-bytes, quotas
+  3. the YAML file in --runtime-config-file; only log-level, quota-backend-bytes, quotas
      and force-new-cluster are allowed there
-  4. the YAML file of --config-file, for example data-dir: /var/lib/kvd
-  5. an environment variable of etcd, for example ETCD_DATA_DIR
-kvd reads both files again on SIGHUP, and the runtime file also every 10 seconds. Then
-log-level, quota-backend-bytes and quotas change at once, all others at the next start.
+  4. the YAML file in --config-file, for example data-dir: /var/lib/kvd
+  5. an etcd environment variable, for example ETCD_DATA_DIR
+kvd reloads both files on SIGHUP, and the runtime file every 10 seconds. Changes to
+log-level, quota-backend-bytes and quotas apply immediately; all others need a restart.
 
-Default values are in brackets. Commas separate the values of a list.
+Default values are in brackets. Lists are comma-separated.
 )";
   std::vector<std::pair<std::string_view, std::string>> lines;
   for (const Flag& flag : flags) {
@@ -573,13 +575,14 @@ Default values are in brackets. Commas separate the values of a list.
     lines.emplace_back(flag.group, fmt::format("  --{} [{}]\n      {}\n", flag.name,
                                                flag.default_string, flag.help));
   }
-  lines.emplace_back(kOther,
-                     "  --dry-run\n      print what a start would do and why; change nothing\n");
+  lines.emplace_back(
+      kOther,
+      "  --dry-run\n      print what kvd would do at startup and why, without changing anything\n");
   lines.emplace_back(kOther, "  -h, --help\n      show examples and the common flags\n");
   lines.emplace_back(kOther, "  --help-all\n      show this help\n");
   lines.emplace_back(kOther, "  --version\n      show the version\n");
   text += cli::UnderHeadings(lines) + '\n';
-  text += "\nFlags of etcd that kvd accepts and ignores:\n ";
+  text += "\netcd flags that kvd accepts but ignores:\n ";
   size_t column = 1;
   for (const Flag& flag : flags) {
     // List the ignored flags, except the obsolete ones (kOptional), which etcd's help omits too.

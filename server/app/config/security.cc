@@ -13,7 +13,7 @@ namespace {
 constexpr std::string_view kClientTls = "TLS for clients";
 constexpr std::string_view kPeerTls = "TLS between members";
 constexpr std::string_view kAnyTls = "TLS on all ports";
-constexpr std::string_view kUsers = "Users";
+constexpr std::string_view kUsers = "Authentication";
 
 absl::Status ReadTlsVersion(std::string_view text, tls::Version& target) {
   if (text.empty()) return absl::OkStatus();
@@ -54,15 +54,15 @@ FlagResult ReadCipherSuites(std::string_view text, Config& config) {
     for_tls12 |= !has("TLS_AES_") && !has("TLS_CHACHA20_");
   }
   if (!weak.empty()) {
-    config.warnings.push_back(
-        fmt::format("--cipher-suites: kvd skips {}: 3DES and RC4 are weak", fmt::join(weak, ", ")));
+    config.warnings.push_back(fmt::format(
+        "--cipher-suites: ignoring {} because 3DES and RC4 are weak", fmt::join(weak, ", ")));
   }
   if (for_tls12) return absl::OkStatus();
   // No listed suite is for TLS 1.2. Disable TLS 1.2 instead of using its default suites.
   if (protocol.max == tls::Version::kTls12)
     return InvalidArgument("has no usable suite for TLS 1.2");
   protocol.min = tls::Version::kTls13;
-  return Adjusted("no usable suite is for TLS 1.2, so kvd accepts only TLS 1.3");
+  return Adjusted("has no usable suite for TLS 1.2, so only TLS 1.3 is enabled");
 }
 
 // Checks that the TLS flags of one port are consistent. `prefix` is "--" or "--peer-".
@@ -71,24 +71,24 @@ absl::Status CheckPort(std::string_view prefix, const tls::Settings& port) {
     return InvalidArgument(fmt::runtime(rule), prefix);
   };
   if (port.cert_file.empty() != port.key_file.empty()) {
-    return wrong("{0}cert-file and {0}key-file belong together; set both");
+    return wrong("{0}cert-file and {0}key-file must be set together");
   }
   if (port.client_cert_file.empty() != port.client_key_file.empty()) {
-    return wrong("{0}client-cert-file and {0}client-key-file belong together; set both");
+    return wrong("{0}client-cert-file and {0}client-key-file must be set together");
   }
   const bool checks = port.client_cert_auth || !port.crl_file.empty() ||
                       !port.allowed_common_names.empty() || !port.allowed_hostnames.empty();
   if (checks && port.trusted_ca_file.empty()) {
     return wrong(
         "{0}trusted-ca-file is missing: {0}client-cert-auth, revocation lists and allowed names "
-        "need the CA that signs the certificates of callers");
+        "require the CA that signs client certificates");
   }
   if (!port.trusted_ca_file.empty() && !port.has_certificate()) {
-    return wrong("{0}trusted-ca-file needs a certificate; set {0}cert-file and {0}key-file");
+    return wrong("{0}trusted-ca-file requires a certificate; set {0}cert-file and {0}key-file");
   }
   if (!port.allowed_common_names.empty() && !port.allowed_hostnames.empty()) {
     return InvalidArgument(
-        "{0}cert-allowed-cn and {0}cert-allowed-hostname exclude each other; remove one",
+        "{0}cert-allowed-cn and {0}cert-allowed-hostname are mutually exclusive; remove one",
         prefix == "--" ? "--client-" : prefix);
   }
   return absl::OkStatus();
@@ -100,7 +100,8 @@ absl::Status CheckSchemes(Config& config) {
   const auto needs = [](const std::vector<Url>& urls, bool has_keys, std::string_view flags) {
     const Url* https = FindWithTls(urls, /*tls=*/true);
     if (https == nullptr || has_keys) return absl::OkStatus();
-    return InvalidArgument("cannot listen on {} without keys; set {}", https->Text(), flags);
+    return InvalidArgument("cannot listen on {} without TLS credentials; set {}", https->Text(),
+                           flags);
   };
   const bool for_clients = config.client_tls.has_certificate();
   const bool for_peers = config.peer_tls.has_certificate();
@@ -114,7 +115,7 @@ absl::Status CheckSchemes(Config& config) {
     const Url* http = FindWithTls(urls, /*tls=*/false);
     if (http == nullptr) return;
     config.warnings.push_back(
-        fmt::format("{} does not use TLS, although there is a certificate; write {}:// in {}",
+        fmt::format("{} does not use TLS although a certificate is configured; use {}:// in {}",
                     http->Text(), http->is_unix() ? "unixs" : "https", flag));
   };
   if (for_clients) warn(config.listen_client_urls, "--listen-client-urls");
@@ -164,17 +165,17 @@ absl::Status CheckUsers(const Config& config) {
   if (!config.discovery.auth_secret_name.empty() &&
       (!in_pod || config.services.auth.root_password_file.empty())) {
     return InvalidArgument(
-        "--auth-secret-name needs --kubernetes-statefulset and --auth-root-password-file");
+        "--auth-secret-name requires --kubernetes-statefulset and --auth-root-password-file");
   }
   if (config.services.auth.kubernetes_audience.empty()) return absl::OkStatus();
-  if (!in_pod) return InvalidArgument("--auth-kubernetes needs --kubernetes-statefulset");
+  if (!in_pod) return InvalidArgument("--auth-kubernetes requires --kubernetes-statefulset");
   for (const std::vector<Url>* urls :
        {&config.listen_client_urls, &config.listen_client_http_urls}) {
     const auto http = std::ranges::find(*urls, Url::Scheme::kHttp, &Url::scheme);
     if (http == urls->end()) continue;
     return InvalidArgument(
-        "--auth-kubernetes needs TLS, or others could read the tokens of pods on {}; "
-        "set --cert-file and write https://",
+        "--auth-kubernetes requires TLS, because {} would expose ServiceAccount tokens; set "
+        "--cert-file and use https://",
         http->Text());
   }
   return absl::OkStatus();
@@ -190,7 +191,7 @@ FlagResult ReadAuthTokenTtl(std::string_view text, Config& config) {
 FlagResult ReadBcryptCost(std::string_view text, Config& config) {
   absl::Status status = ReadNumber(text, 4, 31, "", config.services.auth.bcrypt_cost);
   if (status.ok() || !ParseInteger(text)) return status;
-  return Adjusted("the cost must be from 4 to 31, so kvd uses 10");
+  return Adjusted("outside the supported range of 4 to 31; using 10");
 }
 
 }  // namespace
@@ -202,63 +203,65 @@ Flags SecurityFlags(Config& config) {
   tls::Settings& client = config.client_tls;
   tls::Settings& peer = config.peer_tls;
   tls::Protocol& protocol = config.tls_protocol;
-  constexpr std::string_view kNoClient = "kvd does not call its own client port";
+  constexpr std::string_view kNoClient = "kvd does not connect to its own client port";
   return {
       {"cert-file", Into(client.cert_file),
-       "certificate for https:// URLs, with its intermediate CAs (PEM)", "none", kClientTls},
-      {"key-file", Into(client.key_file), "private key of that certificate (PEM)", "none",
+       "server certificate for https:// client URLs, with any intermediate CAs (PEM)", "none",
        kClientTls},
+      {"key-file", Into(client.key_file), "private key for --cert-file (PEM)", "none", kClientTls},
       {"trusted-ca-file", Into(client.trusted_ca_file),
        "accept only clients with a certificate from these CAs", "none", kClientTls},
       {"client-cert-auth", Into(client.client_cert_auth),
-       "the common name of a client certificate is its user; needs --trusted-ca-file", "false",
-       kClientTls},
-      {"client-crl-file", Into(client.crl_file), "list of revoked client certificates (PEM or DER)",
-       "none", kClientTls},
+       "authenticate clients as the user in their certificate's common name; requires "
+       "--trusted-ca-file",
+       "false", kClientTls},
+      {"client-crl-file", Into(client.crl_file),
+       "revocation list (CRL) for client certificates (PEM or DER)", "none", kClientTls},
       {"client-cert-allowed-cn", Into(client.allowed_common_names, ReadAllowlist),
        "accept only client certificates with one of these common names", "any", kClientTls},
       {"client-cert-allowed-hostname", Into(client.allowed_hostnames, ReadAllowlist),
        "accept only client certificates that are valid for one of these hosts", "any", kClientTls},
       {"auto-tls", Into(client.auto_tls),
-       "make a self-signed certificate if there is no --cert-file", "false", kClientTls},
+       "generate a self-signed certificate if --cert-file is not set", "false", kClientTls},
       {"auto-tls-hosts", Into(config.auto_tls_hosts, ReadHosts),
-       "further host names and IP addresses for that certificate", "none", kClientTls},
+       "additional host names and IP addresses for the --auto-tls certificate", "none", kClientTls},
       {"client-cert-file", kIgnored, kString, kNoClient},
       {"client-key-file", kIgnored, kString, kNoClient},
 
       {"peer-secret-file", Into(peer.secret_file),
-       "one or two keys from \"kvctl peer-key\" that all members share; replaces certificates",
+       "file with one or two keys from \"kvctl peer-key\", shared by all members; replaces "
+       "certificates",
        "none", kPeerTls},
       {"peer-cert-file", Into(peer.cert_file),
-       "certificate for https:// peer URLs, with its intermediate CAs (PEM)", "none", kPeerTls},
-      {"peer-key-file", Into(peer.key_file), "private key of that certificate (PEM)", "none",
+       "certificate for https:// peer URLs, with any intermediate CAs (PEM)", "none", kPeerTls},
+      {"peer-key-file", Into(peer.key_file), "private key for --peer-cert-file (PEM)", "none",
        kPeerTls},
       {"peer-client-cert-file", Into(peer.client_cert_file),
-       "certificate for calls to other members", "same as --peer-cert-file", kPeerTls},
-      {"peer-client-key-file", Into(peer.client_key_file), "private key of that certificate",
-       "same as --peer-key-file", kPeerTls},
+       "client certificate for connections to other members", "same as --peer-cert-file", kPeerTls},
+      {"peer-client-key-file", Into(peer.client_key_file),
+       "private key for --peer-client-cert-file", "same as --peer-key-file", kPeerTls},
       {"peer-trusted-ca-file", Into(peer.trusted_ca_file),
        "accept only members with a certificate from these CAs", "none", kPeerTls},
       {"peer-client-cert-auth", Into(peer.client_cert_auth),
        "authenticate members by their certificates; --peer-trusted-ca-file implies it", "false",
        kPeerTls},
-      {"peer-crl-file", Into(peer.crl_file), "list of revoked certificates of members (PEM or DER)",
-       "none", kPeerTls},
+      {"peer-crl-file", Into(peer.crl_file),
+       "revocation list (CRL) for peer certificates (PEM or DER)", "none", kPeerTls},
       {"peer-cert-allowed-cn", Into(peer.allowed_common_names, ReadAllowlist),
-       "accept only certificates of members with one of these common names", "any", kPeerTls},
+       "accept only peer certificates with one of these common names", "any", kPeerTls},
       {"peer-cert-allowed-hostname", Into(peer.allowed_hostnames, ReadAllowlist),
-       "accept only certificates of members that are valid for one of these hosts", "any",
-       kPeerTls},
+       "accept only peer certificates that are valid for one of these hosts", "any", kPeerTls},
       {"peer-auto-tls", Into(peer.auto_tls),
-       "make a self-signed certificate; encrypts, but does not authenticate members", "false",
-       kPeerTls},
+       "generate a self-signed certificate, which encrypts traffic but does not authenticate "
+       "members",
+       "false", kPeerTls},
       {"peer-skip-client-san-verification", kIgnored, kBool,
-       "kvd never compares the source address of a member with its certificate"},
+       "kvd never checks a peer's source address against its certificate"},
 
       {"tls-min-version", Into(protocol.min, ReadTlsVersion),
-       "oldest version of TLS: TLS1.2 or TLS1.3", "TLS1.2", kAnyTls},
+       "minimum TLS version: TLS1.2 or TLS1.3", "TLS1.2", kAnyTls},
       {"tls-max-version", Into(protocol.max, ReadTlsVersion),
-       "newest version of TLS; a peer secret always uses TLS1.3", "TLS1.3", kAnyTls},
+       "maximum TLS version; a peer secret always uses TLS1.3", "TLS1.3", kAnyTls},
       {"cipher-suites", Into(config, ReadCipherSuites).As(kList),
        "cipher suites for TLS 1.2, by their IANA names", "ECDHE with AES-GCM or ChaCha20", kAnyTls},
       {"self-signed-cert-validity",
@@ -266,18 +269,19 @@ Flags SecurityFlags(Config& config) {
        "lifetime of self-signed certificates in years", "1", kAnyTls},
 
       {"auth-root-password-file", Into(config.services.auth.root_password_file),
-       "enable users for good, and give root the password in this file", "none", kUsers},
+       "file with the root password; enables authentication permanently", "none", kUsers},
       {"auth-users-file", Into(config.services.auth.users_file),
-       "YAML file that declares users and their prefixes; changes need no restart", "none", kUsers},
+       "YAML file that declares users and their prefixes; reloaded automatically", "none", kUsers},
       {"auth-token", Into(config, ReadTokenKind),
-       "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]", "simple",
-       kUsers},
+       "token type: simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]",
+       "simple", kUsers},
       {"auth-token-ttl", Into(config, ReadAuthTokenTtl),
-       "seconds after its last use until a simple token ends", "300", kUsers},
+       "time until an unused simple token expires, in seconds", "300", kUsers},
       {"bcrypt-cost", Into(config, ReadBcryptCost),
-       "cost of new password hashes; each step doubles the time", "10", kUsers},
+       "bcrypt cost for new password hashes; each increment doubles the hashing time", "10",
+       kUsers},
       {"auth-kubernetes", Into(config.services.auth.kubernetes_audience),
-       "let pods log in with a token of their service account for this audience", "none", kUsers},
+       "authenticate pods by ServiceAccount tokens issued for this audience", "none", kUsers},
   };
 }
 
@@ -297,22 +301,23 @@ absl::Status CheckSecurity(Config& config) {
   if (!config.discovery.peer_secret_name.empty()) {
     if (config.discovery.statefulset.empty()) {
       return InvalidArgument(
-          "--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file");
+          "--peer-secret-name requires --kubernetes-statefulset; use --peer-secret-file");
     }
     if (!config.peer_tls.secret_file.empty()) {
       return InvalidArgument(
-          "--peer-secret-name and --peer-secret-file exclude each other; remove one");
+          "--peer-secret-name and --peer-secret-file are mutually exclusive; remove one");
     }
   }
   if (!config.discovery.ca_secret_name.empty() &&
       (config.discovery.statefulset.empty() || !config.client_tls.auto_tls)) {
     return InvalidArgument(
-        "--auto-tls-secret-name needs --kubernetes-statefulset and --auto-tls, and no --cert-file");
+        "--auto-tls-secret-name requires --kubernetes-statefulset and --auto-tls, and no "
+        "--cert-file");
   }
   if (config.HasPeerSecret() && !config.peer_tls.trusted_ca_file.empty()) {
     config.warnings.emplace_back(
-        "the peer port has a secret and certificates, and either one lets a caller in; remove the "
-        "one that you do not need");
+        "the peer port has both a secret and certificates, and either one grants access; remove "
+        "the one that you do not need");
   }
   RETURN_IF_ERROR(CheckUsers(config));
   return CheckSchemes(config);

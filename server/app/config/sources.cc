@@ -55,8 +55,8 @@ std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view nam
 
 absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) {
   return InvalidArgument(
-      "{} is unknown; did you mean {}? kvd does not ignore a security setting, so "
-      "correct the name or remove it",
+      "{} is unknown; did you mean {}? Security settings are never ignored, so correct the name or "
+      "remove it",
       setting, meant);
 }
 
@@ -224,7 +224,7 @@ class FileReader {
       // Reject a comma in an allowlist item, because the item would later be split into two names.
       const bool is_allowlist = flag.name.find("-allowed-") != std::string_view::npos;
       if (is_allowlist && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
-        return InvalidArgument("{}: a name in the list \"{}\" must not be empty or have a comma",
+        return InvalidArgument("{}: a name in the list \"{}\" must not be empty or contain a comma",
                                Where(item), key.Scalar());
       }
       text += (text.empty() ? "" : ",") + item.Scalar();

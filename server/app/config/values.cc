@@ -80,8 +80,8 @@ FlagResult ReadClampedDuration(std::string_view text, absl::Duration low, absl::
   if (status.ok() || !duration) return status;
   if (*duration <= absl::ZeroDuration()) return absl::OkStatus();
   target = std::clamp(*duration, low, kOneYear);
-  return Adjusted(fmt::format("kvd supports {} to one year, and uses {}", absl::FormatDuration(low),
-                              absl::FormatDuration(target)));
+  return Adjusted(fmt::format("outside the supported range of {} to one year; using {}",
+                              absl::FormatDuration(low), absl::FormatDuration(target)));
 }
 
 std::vector<std::string> SplitList(std::string_view text) {
@@ -96,7 +96,7 @@ std::vector<std::string> SplitList(std::string_view text) {
 FlagResult ReadAllowlist(std::string_view text, std::vector<std::string>& target) {
   target = SplitList(text);
   if (!target.empty()) return absl::OkStatus();
-  if (text.empty()) return Adjusted("the list is empty, so kvd allows everything");
+  if (text.empty()) return Adjusted("the list is empty, so everything is allowed");
   return InvalidArgument("has only empty entries");
 }
 
@@ -107,7 +107,7 @@ Url::Scheme DefaultScheme(const tls::Settings& port) {
 }
 
 std::string NotReachable(const Url& url) {
-  return fmt::format("others cannot connect to {}; give the IP address or host name of the machine",
+  return fmt::format("other hosts cannot connect to {}; use this machine's IP address or host name",
                      url.Text());
 }
 

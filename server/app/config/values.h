@@ -57,7 +57,8 @@ FlagResult ReadClampedNumber(std::string_view text, Number low, Number high, std
   const int64_t number = ParseInteger(text).value_or(-1);
   if (status.ok() || number < 0) return status;
   target = std::cmp_less(number, low) ? low : high;
-  return Adjusted(fmt::format("kvd supports {} to {}, and uses {}", low, high, target));
+  return Adjusted(
+      fmt::format("outside the supported range of {} to {}; using {}", low, high, target));
 }
 
 absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target);

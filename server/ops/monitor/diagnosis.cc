@@ -77,34 +77,35 @@ uint64_t PercentOfLimit(const MemberStatus& member) {
 std::string HowToFreeSpace(const Cluster& cluster, const HistoryShare& history) {
   const int64_t revision =
       std::ranges::max_element(cluster.members(), {}, &MemberStatus::revision)->revision();
-  std::string text = "The history is compacted already. ";
+  std::string text = "The history is already compacted. ";
   if (revision > history.compacted && history.revision != 0 && history.percent == 0) {
-    text = fmt::format(
-        "History takes 0 % of the data at revision {}, so a compaction alone does not help. ",
-        history.revision);
+    text =
+        fmt::format("History is 0% of the data at revision {}, so compaction alone will not help. ",
+                    history.revision);
   } else if (revision > history.compacted) {
     text = history.revision == 0 ? "The share of history in the data is still being measured. "
-                                 : fmt::format("History takes {} % of the data at revision {}. ",
+                                 : fmt::format("History is {}% of the data at revision {}. ",
                                                history.percent, history.revision);
     // Without --physical, the space may not be free yet when the operator disarms the alarm.
     text += fmt::format(
-        "To discard all history for good, run `kvctl compaction {} --physical "
+        "To permanently discard all history, run `kvctl compaction {} --physical "
         "--command-timeout=10m`. ",
         revision);
   }
   return text +
          "To free more, find the largest prefixes with `kvctl tree --sizes --depth 3`, delete "
-         "keys, and read this advice again. Or enlarge the disk or `--quota-backend-bytes`.";
+         "keys, and check the status again. Alternatively, enlarge the disk or raise "
+         "`--quota-backend-bytes`.";
 }
 
 std::string HowToEndSpaceAlarm(const Cluster& cluster, const HistoryShare& history) {
   const uint64_t percent =
       PercentOfLimit(*std::ranges::max_element(cluster.members(), {}, PercentOfLimit));
   if (percent >= kFullPercent) {
-    return HowToFreeSpace(cluster, history) + " If the alarm stays, run `kvctl alarm disarm`.";
+    return HowToFreeSpace(cluster, history) + " If the alarm persists, run `kvctl alarm disarm`.";
   }
   return fmt::format(
-      "The fullest member that answers now uses only {} % of its limit. Run `kvctl alarm disarm`.",
+      "The fullest reachable member now uses only {}% of its limit. Run `kvctl alarm disarm`.",
       percent);
 }
 
@@ -117,13 +118,14 @@ void CheckQuorum(Cluster& cluster) {
         count([](const MemberStatus& member) { return member.voter() && Answers(member); });
     AddProblem(cluster, Problem::CRITICAL,
                fmt::format("no quorum: only {} of {} voters {}, so writes fail", up,
-                           count(&MemberStatus::voter), up == 1 ? "answers" : "answer"),
-               "Start the members that are down. If they run, ask one of them too, because this "
-               "member may be cut off. If their disks are lost, run `kvctl recover plan`.");
+                           count(&MemberStatus::voter), up == 1 ? "is reachable" : "are reachable"),
+               "Start the members that are down. If they are running, check their status too, "
+               "because this member may be partitioned from them. If their disks are lost, run "
+               "`kvctl recover plan`.");
   } else if (!HasLeader(cluster)) {
     AddProblem(cluster, Problem::CRITICAL, "no leader, so writes wait or fail",
-               "An election takes a few seconds. If it takes longer, check the disks of the "
-               "members and the network between them.");
+               "An election takes a few seconds. If it takes longer, check the members' disks and "
+               "the network between them.");
   }
 }
 
@@ -142,14 +144,13 @@ void CheckAlarms(Cluster& cluster, const HistoryShare& history) {
                  alarm + ": the store is full, so writes that add data fail",
                  HowToEndSpaceAlarm(cluster, history));
     } else if (type == "CORRUPT") {
-      AddProblem(
-          cluster, Problem::CRITICAL, alarm + ": the data of the members differs, so writes fail",
-          "Copy the data directories of the members that are down, because the leader may replace "
-          "their data. Then start them, because a majority repairs the one that differs. "
-          "Compare the members with `kvctl endpoint hashkv --cluster`. If all agree, run `kvctl "
-          "alarm disarm`. If they differ or the alarm returns, keep all data directories, and "
-          "restore a backup from before the fault. Members with the same hash may be copies of one "
-          "wrong state.");
+      AddProblem(cluster, Problem::CRITICAL, alarm + ": the members' data differs, so writes fail",
+                 "Copy the data directories of the members that are down, because the leader may "
+                 "replace their data. Then start them, so that a majority can repair the member "
+                 "that differs. Compare the members with `kvctl endpoint hashkv --cluster`. If all "
+                 "agree, run `kvctl alarm disarm`. If they differ or the alarm returns, keep all "
+                 "data directories, and restore a backup from before the fault. Members with the "
+                 "same hash may be copies of the same corrupt state.");
     }
   }
 }
@@ -175,20 +176,19 @@ std::string HowToReplaceMember(const raft::Members& members, const MemberStatus&
            PercentOfOwnLimit(each) < 100;
   };
   if (member.voter() && std::ranges::any_of(cluster.members(), is_usable_standby))
-    step += fmt::format(" To give its vote to a standby, {}.", remove);
+    step += fmt::format(" To promote a standby in its place, {}.", remove);
   return step;
 }
 
 void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& cluster) {
   const MemberStatus* asking = FindMember(cluster, cluster.member_id());
   std::string step = fmt::format(
-      "Start the member. If it runs, check its log, and that {} can reach its peer port.",
+      "Start the member. If it is running, check its log and that {} can reach its peer port.",
       asking == nullptr ? "this member" : asking->name());
   if (cluster.spare_voters() == 0 && !member.standby())
     step.insert(0, "If one more voter fails, writes stop. ");
   if (IsConnected(member, cluster)) {
-    step +=
-        " It still takes part in replication, so it may only be starting, moving or overloaded.";
+    step += " It is still replicating, so it may just be starting, moving or overloaded.";
   } else if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
     step += HowToReplaceMember(members, member, cluster);
   }
@@ -223,22 +223,25 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
   const int spare = member.standby() ? 1 : raft::FailureTolerance(members, has_room);
   std::string step = "Enlarge the disk, or delete other files on it.";
   if (spare < 0 && LowDiskStandsInForDownVoter(cluster)) {
-    step += " Or start the members that are down. Until then, a large deletion can fill the disk.";
+    step +=
+        " Alternatively, start the members that are down. Until then, a large deletion can fill "
+        "the disk.";
     step.insert(0,
-                "A short disk stands in for a voter that is down, so writes that add data fail "
-                "once they have used a quarter of its free space, or sooner. ");
+                "A voter is down and the quorum depends on a disk that is low on space, so writes "
+                "that add data fail once they have used 25% of its free space, or sooner. ");
   } else if (spare < 0) {
-    step.insert(0, "No quorum of voters has room, so writes that add data fail. ");
+    step.insert(
+        0, "Too few voters have enough disk space for a quorum, so writes that add data fail. ");
   }
   if (spare == 0 && Answers(member)) {
     step.insert(0, "If one more voter fails, writes stop before this disk is full. ");
   } else if (spare == 0) {
     step.insert(0, "If one more voter fails, writes stop. ");
   }
-  std::string state = fmt::format("short of space: kvd uses {} MiB, and {} MiB are free",
+  std::string state = fmt::format("low on space: {} MiB used by kvd, {} MiB free",
                                   member.disk_used_bytes() >> 20, member.disk_free_bytes() >> 20);
   if (!Answers(member)) {
-    state = fmt::format("full: the member starts by itself when {} MiB are free",
+    state = fmt::format("full: the member starts automatically once {} MiB are free",
                         member.disk_health().awaited_free_bytes() >> 20);
   }
   AddProblem(cluster, spare < 0 ? Problem::CRITICAL : Problem::WARNING,
@@ -248,7 +251,7 @@ void AddLackOfRoom(const raft::Members& members, const MemberStatus& member, Clu
 void AddCorruption(const MemberStatus& member, Cluster& cluster) {
   const kvd::v1::DiskHealth& disk = member.disk_health();
   AddProblem(cluster, disk.needs_operator() ? Problem::CRITICAL : Problem::WARNING,
-             fmt::format("the disk of member {} is damaged: {}", member.name(), disk.damage()),
+             fmt::format("the disk of member {} is corrupt: {}", member.name(), disk.damage()),
              disk.next_step());
 }
 
@@ -266,32 +269,31 @@ const kvd::v1::LongRequest* FindStall(const Cluster& cluster) {
 void AddStall(const kvd::v1::LongRequest& request, Cluster& cluster) {
   const std::string& user = request.client().user();
   AddProblem(cluster, Problem::CRITICAL,
-             fmt::format("writes wait, because all members that answer are still applying log "
+             fmt::format("writes are blocked because all reachable members are still applying log "
                          "entry {}: a {} request of {} bytes{}",
                          request.index(), request.kind(), request.size(),
-                         user.empty() ? "" : " from the user " + QuoteForLog(user)),
-             "Wait until it ends, because a member that restarts applies it again. If the request "
-             "should be cheap, check the disks of the members.");
+                         user.empty() ? "" : " from user " + QuoteForLog(user)),
+             "Wait for it to finish, because a restarted member would apply it again. If the "
+             "request should be cheap, check the members' disks.");
 }
 
 const char* HowToSpeedUp(const kvd::v1::MemberVitals& health_stats) {
   if (health_stats.slow_cause() == "apply") {
-    return "Check how fast its disk reads and writes. If all members are slow, `kvctl top --by "
+    return "Check its disk's read and write performance. If all members are slow, `kvctl top --by "
            "client` shows the load.";
   }
   if (health_stats.slow_cause() == "disk") {
-    return "Look for an IOPS limit of its volume, and for other programs that use the disk. `kvctl "
+    return "Check for an IOPS limit on its volume, and for other programs using the disk. `kvctl "
            "top --by client` shows the load.";
   }
   if (health_stats.slow_cause() == "link") {
     return "Check the network between it and the other members. If its distance explains the "
            "delay, set its `--slow-member-tolerance` above that delay.";
   }
-  return health_stats.processor_throttled() > 0
-             ? "Raise or remove the CPU limit of its container. "
-               "`kvctl top --by client` shows the load."
-             : "Look for other programs that use the processors of "
-               "its machine. `kvctl top --by client` shows the load.";
+  return health_stats.processor_throttled() > 0 ? "Raise or remove the CPU limit of its container. "
+                                                  "`kvctl top --by client` shows the load."
+                                                : "Check for other programs using the CPU on its "
+                                                  "host. `kvctl top --by client` shows the load.";
 }
 
 void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShare& history) {
@@ -306,39 +308,39 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
   if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
     AddProblem(
         cluster, Problem::WARNING,
-        fmt::format("member {} knows no leader, so its clients cannot write", name),
+        fmt::format("member {} has no leader, so its clients cannot write", name),
         "If that lasts more than a few seconds, check the network between it and the leader.");
   }
   const uint64_t percent = PercentOfLimit(member);
   if (percent >= kFullPercent && member.alarms().empty() && !LowDiskStandsInForDownVoter(cluster)) {
     const bool at_limit = percent >= kAtLimitPercent;
     AddProblem(cluster, at_limit ? Problem::CRITICAL : Problem::WARNING,
-               fmt::format("the data of member {} has reached {} % of its limit{}", name, percent,
+               fmt::format("member {} has used {}% of its storage limit{}", name, percent,
                            at_limit ? ", so writes that add data fail or soon will" : ""),
                HowToFreeSpace(cluster, history));
   }
   if (member.standby() && PercentOfOwnLimit(member) >= kFullPercent && !IsLowOnSpace(cluster)) {
     AddProblem(cluster, Problem::WARNING,
-               fmt::format("the data of standby {} has reached {} % of its limit", name,
+               fmt::format("standby {} has used {}% of its storage limit", name,
                            PercentOfOwnLimit(member)),
                "Give it the same `--quota-backend-bytes` as the voters.");
   }
   if (member.lag() > kLagWarning) {
     AddProblem(cluster, Problem::WARNING,
                fmt::format("member {} is {} log entries behind", name, member.lag()),
-               "That is normal after its start. If `kvctl top` shows that the lag does not shrink, "
-               "check its disk, processors and network.");
+               "This is normal after a restart. If `kvctl top` shows that the lag is not "
+               "shrinking, check the member's disk, CPU and network.");
   }
   for (const kvd::v1::Certificate& certificate : member.certificates()) {
     const int64_t hours = certificate.seconds_left() / kHourSeconds;
     // Warn only about certificates that expire soon. member.warnings() reports the expired ones.
     if (certificate.seconds_left() < 0 || hours >= kCertificateWarningHours) continue;
-    AddProblem(cluster, Problem::WARNING,
-               fmt::format("the certificate of the {} port of member {} expires in {}",
-                           certificate.port(), name,
-                           hours < 48 ? fmt::format("less than {} h", hours + 1)
-                                      : fmt::format("{} days", hours / 24)),
-               "Replace its files. kvd loads them without a restart.");
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("the {} certificate of member {} expires in {}", certificate.port(), name,
+                    hours < 48 ? fmt::format("less than {} h", hours + 1)
+                               : fmt::format("{} days", hours / 24)),
+        "Replace the certificate files. kvd reloads them without a restart.");
   }
   for (const std::string& warning : member.warnings()) {
     if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk"))
@@ -383,28 +385,29 @@ void CheckBackup(Cluster& cluster) {
     AddProblem(cluster, Problem::WARNING,
                backup.restorable_time() == 0
                    ? "the backup has no state that is known to be restorable"
-                   : fmt::format("the backup lacks the writes of the last {}",
+                   : fmt::format("the backup is missing the writes of the last {}",
                                  absl::FormatDuration(absl::Seconds(backup.lag_seconds()))),
-               "That is normal while a first or new base is uploaded. Otherwise check the object "
-               "store, and look for `backup:` in the log of the leader.");
+               "This is normal while a base is being uploaded. Otherwise check the object store, "
+               "and look for `backup:` in the leader's log.");
   }
   if (backup.has_hole()) {
-    AddProblem(cluster, Problem::WARNING,
-               fmt::format("the backup has a hole: some states before revision {} cannot be "
-                           "restored, although their retention has not ended",
-                           backup.first_revision()),
-               "`kvctl backup list` with the key shows what is left. Look for `backup:` in the log "
-               "of the leader, and check what else changes objects in the store.");
+    AddProblem(
+        cluster, Problem::WARNING,
+        fmt::format("the backup has a gap: some states before revision {} cannot be restored, "
+                    "although they are within the retention period",
+                    backup.first_revision()),
+        "Run `kvctl backup list` with the backup key to see what remains. Look for `backup:` in "
+        "the leader's log, and check whether anything else is modifying objects in the store.");
   }
   if (!backup.other_timelines().empty()) {
     AddProblem(
         cluster, Problem::WARNING,
-        fmt::format("the backup has forked: this cluster uploads to timeline {:016x}, and another "
-                    "history of it is in {:016x}",
+        fmt::format("the backup has forked: this cluster uploads to timeline {:016x}, and a "
+                    "diverging history is in {:016x}",
                     backup.timeline(), fmt::join(backup.other_timelines(), ", ")),
-        fmt::format("A copy of a disk was started. Stop the cluster that you do not want, or give "
-                    "it another `--backup-url`. Then move the folder of its timeline out of the "
-                    "backup. To restore this cluster, use `--cluster-id={:x}`.",
+        fmt::format("A member was started from a copy of a disk. Stop the cluster that you do not "
+                    "want, or give it a different `--backup-url`. Then move its timeline's folder "
+                    "out of the backup. To restore this cluster, use `--cluster-id={:x}`.",
                     backup.timeline()));
   }
   CheckOtherClusters(cluster, backup);
@@ -465,8 +468,8 @@ void CheckLists(Cluster& cluster) {
     AddProblem(cluster, Problem::WARNING,
                fmt::format("{} lists only {} of {} members on {}", flag, listed, all.size(),
                            fmt::join(names, " and ")),
-               fmt::format("If the listed members lose their disks, they create a second, empty "
-                           "cluster. {}, and restart the changed members, one at a time.",
+               fmt::format("If the listed members lose their disks, they will bootstrap a second, "
+                           "empty cluster. {}, and restart the changed members, one at a time.",
                            step));
   };
   for (const auto& [list, names] : initial_members) {
@@ -482,8 +485,8 @@ void CheckLists(Cluster& cluster) {
     parts.push_back(fmt::format("{} on {}", list, fmt::join(names, " and ")));
   }
   AddProblem(cluster, Problem::WARNING,
-             fmt::format("the members differ in --join: {}", fmt::join(parts, "; ")),
-             "A member that loses its disk asks only the machines in its list. Give all members "
+             fmt::format("the members disagree on --join: {}", fmt::join(parts, "; ")),
+             "A member that loses its disk contacts only the hosts in its list. Give all members "
              "the same `--join`, and restart the changed ones, one at a time.");
 }
 
@@ -553,19 +556,19 @@ void DiagnoseClients(Cluster& cluster, bool names_clients) {
     for (kvd::v1::Refusal& refusal : *member.mutable_refusals()) {
       std::string summary = fmt::format(
           "member {} has recently {} {} because of its limit for {}", member.name(),
-          refusal.delayed() ? "delayed" : "refused",
+          refusal.delayed() ? "delayed" : "rejected",
           refusal.count() == 1 ? "a client" : fmt::format("clients {} times", refusal.count()),
           refusal.limit());
       if (names_clients) {
         const kvd::v1::Client& client = refusal.client();
-        summary += "; the last client was at " + client.address();
-        if (!client.user().empty()) summary += ", with the user " + QuoteForLog(client.user());
+        summary += "; the last client was " + client.address();
+        if (!client.user().empty()) summary += ", user " + QuoteForLog(client.user());
       } else {
         refusal.clear_client();
       }
-      AddProblem(
-          cluster, Problem::WARNING, std::move(summary),
-          "`kvctl top` shows the load of each client. The page \"Limits\" explains the limit.");
+      AddProblem(cluster, Problem::WARNING, std::move(summary),
+                 "Run `kvctl top` to see each client's load. See \"Limits\" in the documentation "
+                 "for details.");
     }
   }
   if (const kvd::v1::LongRequest* stall = FindStall(cluster)) AddStall(*stall, cluster);
@@ -578,15 +581,15 @@ void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public
   if (full == 0) return;
   const kvd::v1::QuotaStatus& fullest = *std::ranges::max_element(quotas, {}, UsedPercent);
   std::string summary = fmt::format(
-      "{} uses {:.0f} % of its quota",
+      "{} uses {:.0f}% of its quota",
       public_prefixes ? "the prefix " + absl::CHexEscape(fullest.quota().prefix()) : "a prefix",
       std::floor(UsedPercent(fullest)));
-  if (full > 1) summary += fmt::format("; {} prefixes use {} % or more", full, kFullPercent);
+  if (full > 1) summary += fmt::format("; {} prefixes use {}% or more", full, kFullPercent);
   AddProblem(
       cluster, Problem::WARNING, summary,
-      fmt::format("`kvctl quota list` shows the use. Raise the limit {}, or delete keys. Deleted "
-                  "and replaced values count until a compaction.",
-                  fullest.declared() ? "in the setting `quotas`" : "with `kvctl quota set`"));
+      fmt::format("Run `kvctl quota list` to see the usage. Raise the limit {}, or delete keys. "
+                  "Deleted and replaced values count until they are compacted.",
+                  fullest.declared() ? "in the `quotas` setting" : "with `kvctl quota set`"));
 }
 
 kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_version, bool confirmed) {
@@ -610,9 +613,9 @@ kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_versio
 Cluster DiagnoseWaiting(std::string_view reason) {
   Cluster cluster;
   AddProblem(cluster, Problem::CRITICAL,
-             fmt::format("this process does not serve clients: {}",
+             fmt::format("this process is not serving clients: {}",
                          reason.empty() ? "it is starting or stopping" : reason),
-             "Look at another member. If the process goes on waiting, run `kvctl recover plan`.");
+             "Check another member. If this process keeps waiting, run `kvctl recover plan`.");
   return cluster;
 }
 

@@ -67,8 +67,8 @@ void EventLog::ObserveLeader(const Facts& before) {
 }
 
 std::string EventLog::WhyElected() const {
-  if (last_leader_ == 0) return "it had seen no leader since its start";
-  if (last_leader_ == self_) return "it had lost the leadership, and was elected again";
+  if (last_leader_ == 0) return "it had not seen a leader since it started";
+  if (last_leader_ == self_) return "it lost leadership and was re-elected";
   if (!facts_->members.IsMember(last_leader_)) return "the previous leader was removed";
   const std::string name = MemberDisplayName(facts_->members, last_leader_);
   const Event* stop = Newest(Event::STOP, last_leader_);
@@ -81,7 +81,7 @@ std::string EventLog::WhyElected() const {
 
 // Every member records membership changes, because the leader cannot report its own removal.
 void EventLog::ObserveMembers(const raft::Members& before) {
-  constexpr char kClientRequestReason[] = "a client asked for it";
+  constexpr char kClientRequestReason[] = "a client requested it";
   const raft::Members& members = facts_->members;
   std::vector<std::string> names;
   for (const MemberId id : members.All()) {
@@ -95,7 +95,7 @@ void EventLog::ObserveMembers(const raft::Members& before) {
     if (members.IsVoter(id) && !before.IsVoter(id)) {
       std::string reason(kClientRequestReason);
       if (old.standby) {
-        reason = "a vote became free, or a client asked for it";
+        reason = "a voter slot became free, or a client requested it";
       } else if (old.managed || old.joins_as_voter) {
         reason = "it has caught up with the leader";
       }
@@ -114,8 +114,8 @@ void EventLog::ObserveMembers(const raft::Members& before) {
     std::string reason(kClientRequestReason);
     if (managed) {
       const bool replaced = std::ranges::count(names, name) > 0;
-      reason = replaced ? "a member with a new disk replaces it"
-                        : "a scale-down, or a client asked for it";
+      reason = replaced ? "it was replaced by a member with a new disk"
+                        : "a scale-down, or a client requested it";
     }
     Record(Event::MEMBERSHIP, id, "removed", fmt::format("member {} was removed", name), reason);
   }
@@ -128,7 +128,7 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
   if (facts_->leader != self_ || (!is_nospace && alarm.type() != etcdserverpb::CORRUPT)) return;
   const std::string summary = fmt::format("alarm {} on {} {}", is_nospace ? "NOSPACE" : "CORRUPT",
                                           MemberDisplayName(facts_->members, alarm.member_id()),
-                                          raised ? "was raised" : "ended");
+                                          raised ? "was raised" : "was cleared");
   const Event* newest = Newest(Event::ALARM, alarm.member_id());
   // The previous leader has already recorded this event.
   if (newest != nullptr && newest->summary() == summary) return;
@@ -137,7 +137,7 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
                                 : "its data was reported to differ from that of other members";
   Record(Event::ALARM, alarm.member_id(),
          fmt::format("alarm-{}-{}", alarm.type(), absl::ToUnixMicros(facts_->now)), summary,
-         raised ? cause : "its cause is gone, or a client disarmed it");
+         raised ? cause : "the cause was resolved, or a client disarmed it");
 }
 
 void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
@@ -146,18 +146,18 @@ void EventLog::ObserveDisk(const kvd::v1::DiskHealth& before) {
   if (const int64_t second = disk.last_repair_time(); second != before.last_repair_time()) {
     // The repair time is stored in whole seconds. Round it up so that this event sorts after the
     // DAMAGE event that led to the repair.
-    Record(Event::REPAIR, self_, fmt::format("repair-{}", second), name + " replaced damaged files",
-           before.damage().empty() ? "its log names the damage" : before.damage(),
+    Record(Event::REPAIR, self_, fmt::format("repair-{}", second), name + " replaced corrupt files",
+           before.damage().empty() ? "see its log for details" : before.damage(),
            std::min(facts_->now, absl::FromUnixSeconds(second + 1)));
   }
   if (before.damage().empty() && !disk.damage().empty()) {
-    Record(Event::DAMAGE, self_, "", name + " reported a damaged disk", disk.damage());
+    Record(Event::DAMAGE, self_, "", name + " reported disk corruption", disk.damage());
   }
 }
 
 void EventLog::RecordStop(absl::Time now) {
   Record(Event::STOP, self_, "", MemberDisplayName(facts_->members, self_) + " stopped",
-         "an orderly shutdown", now);
+         "a graceful shutdown", now);
 }
 
 // Every member records this event at each start, so unlike the others it survives a full restart.
@@ -242,7 +242,7 @@ EventLog::Events EventLog::List() const {
     const Event::Kind before = std::exchange(previous[event.member_id()], event.kind());
     if (event.kind() == Event::STOP || before == Event::KIND_UNSPECIFIED) continue;
     event.set_reason(before == Event::STOP
-                         ? "a restart after an orderly shutdown"
+                         ? "a restart after a graceful shutdown"
                          : "a restart without a recorded shutdown, as after a crash");
   }
   return list;

@@ -412,8 +412,8 @@ void ServeCorruptionReports(Network& network, std::function<kvd::v1::DiskHealth(
     MemberStatus& status = *report.mutable_status();
     status.set_role(MemberStatus::DOWN);
     *status.mutable_disk_health() = read();
-    status.set_error(status.disk_health().damage().empty() ? "it does not serve clients yet"
-                                                           : "its disk is damaged");
+    status.set_error(status.disk_health().damage().empty() ? "it is not serving clients yet"
+                                                           : "its disk is corrupt");
     std::move(answer)(report.SerializeAsString());
   });
 }

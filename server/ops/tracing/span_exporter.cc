@@ -90,7 +90,7 @@ void SpanExporter::Export(size_t requests_min) {
 
 void SpanExporter::OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe) {
   if (!pipe.ok()) return Finish(CountSpans(batch_), Message(pipe.status()));
-  // This shared_ptr doesn't own `this`. That is safe because  SpanExporter stops the loop on which
+  // This shared_ptr doesn't own `this`. That is safe because ~SpanExporter stops the loop on which
   // the connection calls its handler.
   const std::shared_ptr<Handler> handler(static_cast<Handler*>(this), [](Handler*) {});
   connection_ = std::make_shared<Connection>(

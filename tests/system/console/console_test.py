@@ -529,7 +529,7 @@ def test_a_full_quota_is_a_problem_and_shows_its_refusals(console):
     client.put_many(["/<b>/1", "/<b>/2"], "value")
     console.cluster.kvctl("put", "/<b>/3", "value", check=False)
     page.open(member)
-    page.see("main", "/<b>/ uses 100 % of its quota")
+    page.see("main", "/<b>/ uses 100% of its quota")
     page.open(member, "activity")
     page.see("#quotas tbody tr", "/<b>/", "150 B of 1", "2 of 2")
     assert page.texts("#quotas [data-label=Refusals]") == ["1"]

@@ -171,7 +171,7 @@ def test_no_proxy_names_the_exceptions(bucket):
         bucket.reaches(url, **proxy, NO_PROXY=these)
     bucket.reaches(bucket.s3.url, **proxy, NO_PROXY="127.0.0.0/8")
     for wrong in f"http://me:{PRIVATE}@host:port", f"odd://me:{PRIVATE}@host":
-        assert "the proxy is not valid" in refusal("list", url, http_proxy=wrong, no_proxy="other")
+        assert "invalid proxy URL" in refusal("list", url, http_proxy=wrong, no_proxy="other")
 
 
 def test_the_role_of_an_instance(bucket):

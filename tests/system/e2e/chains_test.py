@@ -31,7 +31,7 @@ WEAK = ("-newkey", "rsa:1024")
 UNKNOWN = "is not signed by a trusted CA"
 USAGE = "has the wrong extended key usage"
 NAMES = "a CA of .* has name constraints"
-NO_CA = "a CA of .* may not sign certificates"
+NO_CA = "a CA of .* not allowed to sign certificates"
 
 
 def curve(name, *more):
@@ -180,7 +180,7 @@ def make_cases(mint):
     twins = [mint.make(None, CA, *NO_IDS, subject="/CN=twin", key=key) for key in (RSA, RSA, EC, EC)]
     for number, twin in enumerate(twins[:3]):
         case(f"CA {number} with the same name", leaf(twin, *NO_IDS), trusted=twins[:3])
-    case("stranger with the name of a CA", leaf(twins[3], *NO_IDS), "has the name of the issuer", twins[:3])
+    case("stranger with the name of a CA", leaf(twins[3], *NO_IDS), "name but a different key", twins[:3])
     case("too many candidates", [leaf(twins[3])] * 40, "too many possible issuers", twins[:3])
     middles = [mint.make(root, CA, *NO_IDS, subject="/CN=middle twin") for _ in range(2)]
     case("intermediates with the same name", [leaf(middles[1], *NO_IDS), *middles])

@@ -581,7 +581,7 @@ def test_a_damaged_segment_is_a_hole_until_it_is_put_back(uploader):
     good = segment.read_bytes()
     for bad in b"", good[:-1]:
         segment.write_bytes(bad)
-        uploader.await_status(rf"back to \S+ \(revision {last}, after a gap.*the backup has a hole")
+        uploader.await_status(rf"back to \S+ \(revision {last}, after a gap.*the backup has a gap")
         await_metric(uploader.member, "has_gap", 1)
         assert [chain["to_revision"] for chain in chains(uploader.source[0])] == [lost - 1, last]
         assert "b" in exported(*uploader.source)
@@ -673,7 +673,7 @@ def test_an_idle_original_keeps_a_backup_beside_a_copy(uploader):
     revert = "revert", "first", "--rev=2", "--from-backup", *uploader.source
     assert "--cluster-id" in uploader.cluster.kvctl(*revert, check=False).stderr
     copy.members[0].stop()
-    for timeline in re.search(r"history of it is in ((\w{16},? ?)+)", status_text(uploader.cluster))[1].split(","):
+    for timeline in re.search(r"diverging history is in ((\w{16},? ?)+)", status_text(uploader.cluster))[1].split(","):
         (uploader.store / timeline.strip()).rename(uploader.cluster.folder / timeline.strip())
     await_metric(uploader.member, "other_timelines", 0)
     uploader.member.stop()

@@ -127,7 +127,7 @@ def test_slow_readers_are_evicted_for_others_and_the_status_names_them(new_clust
         return cluster.status(f"--user={user}:{user}-password").stderr
 
     await_condition("the eviction", lambda: "because of its limit for slow readers" in status("root"))
-    assert 'the last client was at 127.0.0.1, with the user "app"' in status("root")
+    assert 'the last client was 127.0.0.1, user "app"' in status("root")
     assert "slow readers" in status("app")
     assert "the last client" not in status("app")
 
@@ -159,7 +159,7 @@ def test_transactions_with_large_responses_wait_for_room(new_cluster, stack):
     for _ in range(8):
         send_all(stack.enter_context(Connection(member.endpoint, window=0)), KV + "Txn", [txn])
     await_condition("all responses", lambda: calls(member, "handled", "Txn") == 8)
-    assert not re.search("refused .* client memory", member.cluster.status().stderr)
+    assert not re.search("rejected .* client memory", member.cluster.status().stderr)
     assert "slow readers" in member.cluster.status().stderr
 
 

@@ -132,7 +132,7 @@ def test_kubespray(machine):
     machine.install(INPUTS / "kubespray.env", "/etc/etcd.env")
     machine.install_certificates((INPUTS / "kubespray.env").read_text())
     with machine.running("set -a; . /etc/etcd.env; exec etcd") as log:
-        assert re.search("using environment variables of etcd: ETCD_NAME .* ETCD_CLIENT_CERT_AUTH ", log)
+        assert re.search("using etcd environment variables: ETCD_NAME .* ETCD_CLIENT_CERT_AUTH ", log)
         machine.check_member("etcd1", "var/lib/etcd")
 
 

@@ -277,7 +277,7 @@ def test_a_member_does_not_return_by_itself_to_the_data_under_its_volume(new_clu
     for times in 1, 2:
         with way(member.data_dir, volume):
             await_condition("the real data", lambda: value() == "real")
-        member.await_log("To use the earlier files instead", times=times)
+        member.await_log("To use the outdated files instead", times=times)
         await_status(cluster, "Mount the volume again")
     assert member.stop() == 0
     assert cluster.start().kvctl("get", "k").stdout == "interim"

@@ -38,7 +38,7 @@ def test_a_disk_that_hangs_is_reported_while_it_hangs(new_cluster):
     assert re.search(rf"\[ \]disk is slow: {hangs}", fetch(slow, "/readyz?verbose")[1])
     slow.signal(signal.SIGTERM)
     await_condition(
-        "a log line about the shutdown", lambda: re.search(f"{hangs}; the shutdown waits for it", slow.log())
+        "a log line about the shutdown", lambda: re.search(f"{hangs}; this is delaying the shutdown", slow.log())
     )
     disk.end("hang")
     assert slow.await_exit() == 0

@@ -204,7 +204,7 @@ def test_a_request_that_stalls_all_members_is_named_with_its_user(new_cluster):
     for disk in disks.values():
         disk.begin("hanging-values")
     with tenant.open("KV/Put", {"key": "0", "ignore_value": True}) as put:
-        named = r'still applying log entry \d+: a PUT request of \d+ bytes from the user "tenant"'
+        named = r'still applying log entry \d+: a PUT request of \d+ bytes from user "tenant"'
         await_condition("the problem", lambda: re.search(named, problems_for(root)))
         assert re.search(named, cluster.kvctl("status", "--user=root:root-password", check=False).stderr)
         public = str(tenant.do("/kvd.v1.Admin/ClusterStatus"))

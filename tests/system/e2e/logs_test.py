@@ -243,7 +243,7 @@ def test_a_log_that_hangs_does_not_stop_the_writes(audit, stack):
 def test_wrong_settings_are_refused():
     for flag, reason in (
         ("--audit-log=/no/such/folder", "correct --audit-log"),
-        ("--audit-prefix=/a", "needs --audit-log"),
+        ("--audit-prefix=/a", "requires --audit-log"),
         ("--log-format=xml", "text or json"),
     ):
         result = subprocess.run([KVD, flag], capture_output=True, text=True, timeout=60)

@@ -279,7 +279,7 @@ def test_a_member_with_a_new_address_starts_with_the_old_list(cluster):
     moved.peer_port = Member(cluster, "spare").peer_port
     moved.start()
     cluster.await_healthy()
-    assert "--initial-cluster is ignored, because" in moved.log()
+    assert "--initial-cluster does not match" in moved.log()
     # Nobody ran `member update`: the member has told the others.
     await_condition(
         "the new address in the list",

@@ -68,14 +68,14 @@ def test_the_console_and_kvctl_status_name_the_same_problems(new_cluster):
     cluster = new_cluster(3)
     m1, m2, m3 = cluster.members
     m1.start()
-    assert "does not serve clients" in await_condition("the admin port", lambda: problems(m1))[0]
+    assert "not serving clients" in await_condition("the admin port", lambda: problems(m1))[0]
     m2.start()
     m3.start()
     await_condition("no problem", lambda: problems(m1) == [])
     m3.signal(signal.SIGSTOP)
     await_condition("m3 to be down", lambda: problems(m1) == ["member m3 is down"])
     m2.kill()
-    lost = "no quorum: only 1 of 3 voters answers, so writes fail"
+    lost = "no quorum: only 1 of 3 voters is reachable, so writes fail"
     await_condition("the lost quorum", lambda: problems(m1) == [lost, "member m2 is down", "member m3 is down"])
     status = cluster.kvctl("status", endpoints=m1.endpoint, check=False)
     assert re.search(f"Critical: {lost}\n.*`kvctl recover plan`", status.stderr)

@@ -237,7 +237,7 @@ def test_only_an_existing_member_runs_behind_a_link(host):
         for path in link, link / "new":
             member.start(f"--data-dir={path}")
             assert member.await_exit() == 2
-            assert f"the path {path} has a link" in member.log()
+            assert f"the path {path} contains a symlink" in member.log()
         cluster.start()
         member.stop()
         member.start(f"--data-dir={plant(host.directory() / 'data', member.data_dir)}")

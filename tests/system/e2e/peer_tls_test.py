@@ -347,7 +347,7 @@ def test_either_a_key_or_a_certificate_opens(peers):
     peers.put_through_all()
     assert b"Reused" in handshake(peers.members[0], peers.key).stdout
     assert answer_of(peers.members[0], peers.ca.context()) == b""
-    assert "either one lets a caller in" in peers.members[0].log()
+    assert "either one grants access" in peers.members[0].log()
 
 
 def test_a_port_that_authenticates_nobody_is_reported(peers):

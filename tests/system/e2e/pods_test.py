@@ -206,7 +206,7 @@ def test_the_members_keep_their_key_in_a_secret_and_on_their_volumes():
         shutil.rmtree(pods.members[0].data_dir)
         pods.tend()
         pods.await_healthy(pods.members[1:])
-        pods.members[0].await_log("cannot use the Secret kvd-peer: HTTP 503.*waits for its keys")
+        pods.members[0].await_log("cannot use the Secret kvd-peer: HTTP 503.*waiting for the peer secret")
         pods.api_refuses = 0
         pods.await_members()
         assert len(pods.cluster_ids()) == 1
@@ -356,7 +356,7 @@ def test_a_pod_restarts_with_the_keys_that_it_last_saw_while_the_api_server_is_d
     app.restart()
     assert app.read(app.first) == "ok"
     assert app.read(app.second) == "unavailable"  # The API server may have added this key.
-    await_condition("a warning", lambda: re.search("ServiceAccount keys.*503.*last saw", app.problems()))
+    await_condition("a warning", lambda: re.search("ServiceAccount keys.*503.*cached keys", app.problems()))
 
     app.publish(app.second)
     pods.api_refuses = 0

@@ -89,7 +89,7 @@ def test_settings_stay_if_their_file_cannot_be_read(new_cluster):
     member.signal(signal.SIGHUP)
     await_condition(
         "an error in the log",
-        lambda: re.search(r"configuration not reloaded: .*runtime.yaml.*: it has more than", member.log()),
+        lambda: re.search(r"configuration not reloaded: .*runtime.yaml.*: file is larger than", member.log()),
     )
     assert "log-level changed" not in member.log()
     assert member.stop() == 0
@@ -114,7 +114,7 @@ def test_a_settings_file_that_is_a_pipe_blocks_nothing(new_cluster):
     member.signal(signal.SIGHUP)
     await_condition(
         "an error in the log",
-        lambda: re.search(r"configuration not reloaded: .*runtime.yaml.*: nobody writes to this pipe", member.log()),
+        lambda: re.search(r"configuration not reloaded: .*runtime.yaml.*: the pipe has no writer", member.log()),
     )
     assert member.stop() == 0
 
@@ -211,7 +211,7 @@ def test_the_log_gets_the_signal_the_version_and_a_stack(new_cluster, number):
     member.signal(number)
     assert member.await_exit() == -number
     assert re.search(rf"Z critical kvd has crashed: signal={number.name} version=\d.* another process", member.log())
-    assert re.search(r"Z critical stack of the crash:( \S+\+0x[0-9a-f]+)+\n", member.log())
+    assert re.search(r"Z critical stack trace:( \S+\+0x[0-9a-f]+)+\n", member.log())
 
 
 @pytest.mark.no_sanitizers  # A sanitizer reports crashes itself.
@@ -235,4 +235,4 @@ def test_a_stack_overflow_is_reported_as_json_in_a_file_while_another_output_blo
     assert member.await_exit() == -signal.SIGSEGV
     first, trace = (line["msg"] for line in map(json.loads, log.read_text().splitlines()) if line["level"] == "fatal")
     assert re.search(r"signal=SIGSEGV .* thread=kvd-\w+; see", first)
-    assert "stack of the crash: overflow.so+0x" in trace
+    assert "stack trace: overflow.so+0x" in trace

@@ -47,7 +47,7 @@ def test_status_shows_lists_that_differ(stack):
     restart(m2)
     await_condition("no problem", lambda: problems(m1) == [])
     restart(m2, f"--join={wrong}")
-    warning = f"Warning: the members differ in --join: {right} on m1; {wrong} on m2\n"
+    warning = f"Warning: the members disagree on --join: {right} on m1; {wrong} on m2\n"
     await_condition("the warning", lambda: warning in cluster.kvctl("status", check=False).stderr)
 
 

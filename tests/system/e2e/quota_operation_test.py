@@ -58,7 +58,7 @@ def test_status_top_and_metrics_show_a_quota_that_fills(cluster):
     for keys in range(1, 6):
         cluster.kvctl("put", f"/b/{keys}", "x" * 32)
         cluster.await_caught_up()
-        assert (f"/b/ uses {20 * keys} % of its quota" in status(cluster)) == (keys >= 4)
+        assert (f"/b/ uses {20 * keys}% of its quota" in status(cluster)) == (keys >= 4)
     await_list(cluster, "/a/|0%|0 B|0 B|0 of 9|-|command", "/b/|100%|500 B|0 B|5 of 5|-|command")
     for member in cluster.members:
         assert "quota exceeded" in Client(member).ask("KV/Put", key="/b/6")
@@ -113,11 +113,11 @@ def test_declared_quotas_follow_the_settings_file(new_cluster, folder):
 def test_wrong_declarations_stop_the_start(folder):
     for text, error in {
         "[/a/]": "must be a map such as {/shop/",
-        "{/a/: 5}": "the quota of /a/: must be a map",
-        "&loop {/a/: *loop}": 'the quota of /a/: "/a/" must be bytes, keys or',
-        "{/a/: {bytes: lots}}": "the quota of /a/: bytes must be a whole number",
-        "{/a/: {keys: -1}}": "the quota of /a/: keys must be a whole number",
-        "{'': {keys: 1}}": "the quota of : ",
+        "{/a/: 5}": "quota for /a/: must be a map",
+        "&loop {/a/: *loop}": 'quota for /a/: "/a/" must be bytes, keys or',
+        "{/a/: {bytes: lots}}": "quota for /a/: bytes must be a whole number",
+        "{/a/: {keys: -1}}": "quota for /a/: keys must be a whole number",
+        "{'': {keys: 1}}": "quota for : ",
         "{/a/b/: {keys: 1}, /c/: {keys: 1}, /a/: {keys: 1}}": "the prefixes /a/ and /a/b/ overlap",
         json.dumps({f"/{n}/": {"keys": 1} for n in range(1001)}): "must have at most 1000 quotas",
     }.items():

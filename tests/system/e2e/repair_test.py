@@ -45,7 +45,7 @@ def test_the_advice_of_status_frees_a_store_that_is_full_of_history(new_cluster)
     member = cluster.members[0]
     cluster.kvctl("put", "large", stdin="x" * 1_000_000)
     fill(member, "small/", 500, keys=2000)
-    advice = await_problem(cluster, r"store is full.*\n  History takes (\d+) % .*")
+    advice = await_problem(cluster, r"store is full.*\n  History is (\d+)% .*")
     before = await_condition("the status", member.status)["dbSize"]
     for command in re.findall(r"`(kvctl (?:compaction|alarm) .*?)`", advice[0]):
         shell(command)
@@ -69,16 +69,16 @@ def test_a_store_that_is_full_of_keys(new_cluster):
     for member in cluster.members:
         assert NO_SPACE in cluster.kvctl("put", "k", "v", endpoints=member.endpoint, check=False).stderr
     assert "bulk/" in cluster.kvctl("get", "bulk/", "--prefix", "--keys-only").stdout
-    advice = await_problem(cluster, "History takes 0 %.*")[0]
+    advice = await_problem(cluster, "History is 0%.*")[0]
     assert "bulk/" in shell(re.search("`(.*?)`", advice)[1])
     compact_as_printed()
-    await_problem(cluster, "The history is compacted already. To free more")
+    await_problem(cluster, "The history is already compacted. To free more")
     cluster.kvctl("del", "bulk/", "--prefix")
-    await_problem(cluster, "History takes 100 %")
+    await_problem(cluster, "History is 100%")
     compact_as_printed()
     await_condition("all compactions", lambda: all(m.status()["dbSize"] < 100_000 for m in cluster.members))
     assert not writable(cluster)
-    await_problem(cluster, r"only \d % of its limit. Run `kvctl alarm disarm")
+    await_problem(cluster, r"only \d% of its limit. Run `kvctl alarm disarm")
     shell(disarm, cluster.endpoints)
     assert writable(cluster)
 
@@ -111,7 +111,7 @@ def test_a_disk_that_is_short_of_space(new_cluster, stack):
         lambda: subprocess.run(["mount", "-o", "remount,size=600m", member.data_dir], check=True),
     ):
         other = occupy(stack, member, but=15_000_000)
-        await_problem(cluster, "the disk of member m1 is short of space")
+        await_problem(cluster, "the disk of member m1 is low on space")
         assert NO_SPACE in cluster.kvctl("put", "k", "v", check=False).stderr
         shell(blocks(TROUBLESHOOTING, "Disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
         repair()

@@ -142,7 +142,7 @@ def test_a_list_of_one_makes_a_cluster_of_one(backups, new_cluster):
     restore_member(cluster.members[0], backups["monday"])
     del cluster.members[1:]
     check_one_cluster(cluster.start())
-    assert "founds a cluster alone" in cluster.members[0].log()
+    assert "bootstrapping a single-member cluster" in cluster.members[0].log()
 
 
 def test_a_machine_that_joined_later_is_restored_like_the_others(backups):
@@ -216,7 +216,7 @@ def test_root_does_not_run_on_the_data_of_the_service(new_cluster):
     member.start()
     assert member.await_exit() == 2
     assert {path.stat().st_uid for path in member.data_dir.rglob("*")} == {SERVICE_USER}
-    subprocess.run(re.search("take the data over: (chown .*)", member.log())[1], shell=True, check=True)
+    subprocess.run(re.search("change the owner: (chown .*)", member.log())[1], shell=True, check=True)
     member.start()
     cluster.await_healthy()
 

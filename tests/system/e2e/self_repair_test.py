@@ -45,7 +45,7 @@ def test_a_leader_repairs_its_state_twice_and_then_stays_out(new_cluster):
         await_sound(cluster)
     assert identity(member) == before
     assert f"Repair: {member.name} replaced" in cluster.status().stdout
-    assert re.search(f"repair +{member.name} replaced damaged files", cluster.kvctl("events").stdout)
+    assert re.search(f"repair +{member.name} replaced corrupt files", cluster.kvctl("events").stdout)
     assert gauge(member, "last_repair_timestamp_seconds") > 0
 
     path = flip_value(member, "k150")

@@ -91,7 +91,7 @@ def test_variables_of_etcd_restrict_access(new_cluster):
     put = ("put", "k", "v", f"--cacert={ca.cert}")
     cluster.kvctl(*put, f"--cert={pair.cert}", f"--key={pair.key}")
     assert cluster.kvctl(*put, check=False, timeout="1s").returncode != 0
-    assert "variables of etcd: ETCD_TRUSTED_CA_FILE ETCD_CLIENT_CERT_AUTH\n" in member.log()
+    assert "environment variables: ETCD_TRUSTED_CA_FILE ETCD_CLIENT_CERT_AUTH\n" in member.log()
 
 
 def test_allowed_common_names_and_a_weak_cipher_suite_in_the_file(new_cluster):
@@ -115,7 +115,7 @@ def test_allowed_common_names_and_a_weak_cipher_suite_in_the_file(new_cluster):
     cluster.client_scheme = "https"
     member.start(f"--config-file={member.folder}/file")
     member.await_log(READY)
-    assert "kvd skips TLS_RSA_WITH_3DES_EDE_CBC_SHA" in member.log()
+    assert "ignoring TLS_RSA_WITH_3DES_EDE_CBC_SHA" in member.log()
 
     def connect(pair):
         context = ca.context(pair)

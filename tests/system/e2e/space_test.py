@@ -165,7 +165,9 @@ def test_locks_work_while_one_disk_is_short_and_another_voter_is_down():
         short.await_log("the disk is low on space")
 
         stopped.stop()
-        await_condition("the warning", lambda: "stands in" in cluster.kvctl("status", check=False).stderr)
+        await_condition(
+            "the warning", lambda: "quorum depends on a disk" in cluster.kvctl("status", check=False).stderr
+        )
         for member in (healthy, short):
             cluster.kvctl("lock", "door", "true", endpoints=member.endpoint)
         # Bulk writes are rejected before they fill the disk that the quorum depends on.
@@ -204,12 +206,14 @@ def test_one_full_disk_stops_no_write_and_its_member_returns():
         for _ in range(80):
             put(healthy)
         leave_free(50 << 20)
-        await_problem("the disk of member m3 is short of space")
+        await_problem("the disk of member m3 is low on space")
         for member in cluster.members:
             Client(member).do("KV/Put", key="small")
 
         await_condition("the disk to fill up", lambda: put(healthy) or "of free space" in full.log())
-        wanted = await_problem(r"the disk of member m3 is full: the member starts by itself when (\d+) MiB are free")
+        wanted = await_problem(
+            r"the disk of member m3 is full: the member starts automatically once (\d+) MiB are free"
+        )
         put(healthy)
         assert [fetch(full, path)[0] for path in ("/livez", "/startupz", "/readyz")] == [200, 200, 503]
         assert full.log().count("name=m3 data-dir=") == 2, "it restarts only once"

@@ -62,7 +62,9 @@ def test_a_standby_serves_every_request_and_an_added_learner_does_not(start):
 def test_a_standby_takes_the_vote_only_of_a_removed_voter(start):
     cluster, (first, second, dead), standbys = start()
     dead.kill()
-    advice = await_condition("the advice", lambda: re.search("to a standby, run `kvctl (.*?)`", status_text(cluster)))
+    advice = await_condition(
+        "the advice", lambda: re.search("standby in its place, run `kvctl (.*?)`", status_text(cluster))
+    )
     assert "If one more voter fails, writes stop" in advice.string
     await_condition("the same voters", lambda: voters(cluster) == ["m1", "m2", "m3"])
     await_condition("the removal", lambda: cluster.kvctl(*advice[1].split(), check=False).returncode == 0)

@@ -165,7 +165,7 @@ def test_as_etcd_only_the_flags_of_kvd_count_beside_a_file(new_cluster, monkeypa
     member.data_dir.rename(other)
     member.start(f"--config-file={file}", *left_over)
     assert member.await_exit() == 2
-    assert f"{other} holds a member of kvd" in member.log()
+    assert f"{other} contains kvd data" in member.log()
     monkeypatch.setenv("KVD_DATA_DIR", str(other))
     assert dry_run(member, f"--config-file={file}", *left_over) == ("resume", 0)
 
@@ -182,7 +182,7 @@ def test_as_etcd_a_config_file_does_not_hide_the_directory_of_an_ignored_name(ne
         [cluster.program, "--config-file=file", "--name=m1", "--dry-run"], capture_output=True, text=True
     )
     assert done.returncode == 2
-    assert "m1.etcd holds a member of kvd" in done.stdout + done.stderr
+    assert "m1.etcd contains kvd data" in done.stdout + done.stderr
 
 
 def backup_flags(folder):

@@ -142,7 +142,7 @@ def test_events_have_reasons_and_survive_a_rolling_restart(cluster):
     cluster.await_healthy()
     listed = events(cluster)
     assert (listed.count(" started: "), listed.count("no earlier run")) == (7, 3), listed
-    assert "a restart after an orderly shutdown" in listed
+    assert "a restart after a graceful shutdown" in listed
     terms = re.findall(r"at term (\d+)", listed)
     assert len(terms) == len(set(terms)) >= 3
 
@@ -153,7 +153,7 @@ def test_changes_of_members_and_alarms_are_listed_once_until_all_members_stop(ne
     Client(m1).do("Maintenance/Alarm", action="ACTIVATE", memberID=7, alarm="CORRUPT")
     await_event(cluster, "alarm CORRUPT on 7 was raised")
     cluster.kvctl("alarm", "disarm")
-    await_event(cluster, "alarm CORRUPT on 7 ended")
+    await_event(cluster, "alarm CORRUPT on 7 was cleared")
     m2, _ = join(cluster, "m2")
     await_event(cluster, "member m2 became a voter")
     remove = ["member", "remove", f"{ids_by_name(cluster)['m2']:x}"]

@@ -230,5 +230,5 @@ def test_a_fault_of_the_cluster_is_an_error_and_only_an_enabled_member_exports(n
 @pytest.mark.parametrize("flag", ["--distributed-tracing-address", "--experimental-distributed-tracing-address"])
 def test_the_warning_about_an_address_does_not_log_its_password(new_cluster, flag):
     (member,) = new_cluster(1, [f"{flag}=https://ann:planted@collector:4317"]).start().members
-    member.await_log("kvd exports no traces")
+    member.await_log("tracing is disabled")
     assert "planted" not in member.log()

@@ -126,12 +126,12 @@ def test_an_erasure_names_the_directory_of_etcd(recorded, member):
 def test_a_taken_peer_port_leaves_the_directory_to_etcd(recorded, member):
     shutil.copytree(recorded / VERSIONS[-1] / "alone", member.data_dir)
     with socket.create_server(("127.0.0.1", member.peer_port)):
-        assert "the peer port" in refusal(member)
+        assert "peer port: " in refusal(member)
 
 
 def test_the_password_of_bitnami_is_not_ignored(member, monkeypatch):
     monkeypatch.setenv("ETCD_ROOT_PASSWORD", PASSWORD)
-    assert "name a file with the password in --auth-root-password-file" in refusal(member)
+    assert "set --auth-root-password-file" in refusal(member)
     (member.folder / "password").write_text(PASSWORD)
     assert started(member, f"--auth-root-password-file={member.folder}/password").token
 

@@ -53,7 +53,7 @@ TEST_CASE("a log that nobody reads blocks no one, and says how many lines are mi
     if (line == "the last words") {
       last_words = true;
     } else if (const size_t at = line.find(" warning "); at != std::string::npos) {
-      CHECK(line.ends_with(" log lines were dropped, because nobody read the log"));
+      CHECK(line.ends_with(" log lines were dropped because the log output was blocked"));
       next += std::stoi(line.substr(at + 9));
       ++reports;
     } else {

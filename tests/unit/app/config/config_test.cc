@@ -259,8 +259,8 @@ TEST_CASE("valid settings") {
        {},
        "",
        "warnings",
-       "--advertise-client-urls=http://0.0.0.0:1: others cannot connect to http://0.0.0.0:1; give "
-       "the IP address or host name of the machine"},
+       "--advertise-client-urls=http://0.0.0.0:1: other hosts cannot connect to http://0.0.0.0:1; "
+       "use this machine's IP address or host name"},
       {{"--listen-metrics-urls=http://127.0.0.1:9"}, {}, "", "metrics", "http://127.0.0.1:9"},
       {{"--listen-metrics-urls="}, {}, "", "metrics", ""},
       {{"--listen-metrics-urls=", "--name=m1"}, {}, "", "name", "m1"},
@@ -421,7 +421,7 @@ TEST_CASE("valid settings") {
        {},
        "",
        "warnings",
-       "--snapshot-count is ignored: kvd makes a snapshot when a member needs one"},
+       "--snapshot-count is ignored: kvd creates snapshots on demand"},
       {{"--pre-vote", "--name=m1"}, {}, "", "name", "m1"},
       {{"--unsafe-no-fsync"},
        {},
@@ -432,7 +432,7 @@ TEST_CASE("valid settings") {
        {{"KVD_MAX_WALS", "10"}},
        "",
        "warnings",
-       "KVD_MAX_WALS is ignored: --memory-bytes limits the log"},
+       "KVD_MAX_WALS is ignored: --memory-bytes limits the size of the Raft log"},
       {{"--client-cert-auth=false", "--cert-file=", "--force-new-cluster=false"},
        {},
        "",
@@ -610,11 +610,11 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "unexpected argument \"serve\": kvd only takes flags; see kvd --help-all"},
-      {{"--name"}, {}, "", "flag --name needs a value; write --name=VALUE, or see kvd --help-all"},
+      {{"--name"}, {}, "", "flag --name needs a value; use --name=VALUE, or see kvd --help-all"},
       {{"-name", "--data-dir=x"},
        {},
        "",
-       "flag -name needs a value; write -name=VALUE, or see kvd --help-all"},
+       "flag -name needs a value; use -name=VALUE, or see kvd --help-all"},
       {{"-max-txn-ops=x"},
        {},
        "",
@@ -624,40 +624,40 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {file,
        {},
        "client-transport-security: {allowed_hostname: a}",
-       "kvd.yaml:1: the key \"allowed_hostname\" is unknown; did you mean allowed-hostname? kvd "
-       "does not ignore a security setting, so correct the name or remove it"},
+       "kvd.yaml:1: the key \"allowed_hostname\" is unknown; did you mean allowed-hostname? "
+       "Security settings are never ignored, so correct the name or remove it"},
       {file,
        {},
        "client-cert-auht: true",
-       "kvd.yaml:1: the key \"client-cert-auht\" is unknown; did you mean client-cert-auth? kvd "
-       "does not ignore a security setting, so correct the name or remove it"},
+       "kvd.yaml:1: the key \"client-cert-auht\" is unknown; did you mean client-cert-auth? "
+       "Security settings are never ignored, so correct the name or remove it"},
       {file,
        {},
        "auth_root_password_file: f",
        "kvd.yaml:1: the key \"auth_root_password_file\" is unknown; did you mean "
-       "auth-root-password-file? kvd does not ignore a security setting, so correct the name "
-       "or remove it"},
+       "auth-root-password-file? Security settings are never ignored, so correct the name or "
+       "remove it"},
       {file,
        {},
        "peer-transport-securty: {auto-tls: true}",
        "kvd.yaml:1: the key \"peer-transport-securty\" is unknown; did you mean "
-       "peer-transport-security? kvd does not ignore a security setting, so correct the name "
-       "or remove it"},
+       "peer-transport-security? Security settings are never ignored, so correct the name or "
+       "remove it"},
       {{},
        {{"ETCD_PEER_CERT_ALLOWED_CNS", "a"}},
        "",
-       "ETCD_PEER_CERT_ALLOWED_CNS is unknown; did you mean ETCD_PEER_CERT_ALLOWED_CN? kvd does "
-       "not ignore a security setting, so correct the name or remove it"},
+       "ETCD_PEER_CERT_ALLOWED_CNS is unknown; did you mean ETCD_PEER_CERT_ALLOWED_CN? Security "
+       "settings are never ignored, so correct the name or remove it"},
       {file,
        {},
        "backup-keyfile: f",
-       "kvd.yaml:1: the key \"backup-keyfile\" is unknown; did you mean backup-key-file? kvd does "
-       "not ignore a security setting, so correct the name or remove it"},
+       "kvd.yaml:1: the key \"backup-keyfile\" is unknown; did you mean backup-key-file? Security "
+       "settings are never ignored, so correct the name or remove it"},
       {{},
        {{"KVD_PEER_SECRETS_NAME", "a"}},
        "",
-       "KVD_PEER_SECRETS_NAME is unknown; did you mean KVD_PEER_SECRET_NAME? kvd does not ignore a "
-       "security setting, so correct the name or remove it"},
+       "KVD_PEER_SECRETS_NAME is unknown; did you mean KVD_PEER_SECRET_NAME? Security settings are "
+       "never ignored, so correct the name or remove it"},
       // Who the members are is said once.
       {{"--join=a,b", "--initial-cluster=a=http://a:1"},
        {},
@@ -670,13 +670,13 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--join=a,b", "--initial-cluster-state=existing"},
        {},
        "",
-       "--initial-cluster-state=existing needs --initial-cluster; remove it, because --join "
-       "detects an existing cluster"},
+       "--initial-cluster-state=existing requires --initial-cluster; remove it, because --join "
+       "detects an existing cluster automatically"},
       {{"--join=a=h:1,b=h:2", "--name=b", "--initial-advertise-peer-urls=http://h:1"},
        {},
        "",
        "--join lists b with the address http://h:2, but --initial-advertise-peer-urls=http://h:1; "
-       "make them equal"},
+       "they must match"},
       {{"--join=a,b,a"},
        {},
        "",
@@ -685,8 +685,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--join=a,b,0.0.0.0"},
        {},
        "",
-       "--join=\"a,b,0.0.0.0\": others cannot connect to http://0.0.0.0:2380; give the IP address "
-       "or host name of the machine; correct it, or remove it to use the default (none)"},
+       "--join=\"a,b,0.0.0.0\": other hosts cannot connect to http://0.0.0.0:2380; use this "
+       "machine's IP address or host name; correct it, or remove it to use the default (none)"},
       {{"--kubernetes-statefulset=kvd"},
        {},
        "",
@@ -709,8 +709,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--name="},
        {},
        "",
-       "--name=\"\": must be 1 to 255 bytes of printable UTF-8 without comma and =; correct it, or "
-       "remove it to use the default (default)"},
+       "--name=\"\": must be 1 to 255 bytes of printable UTF-8 without commas or equals signs; "
+       "correct it, or remove it to use the default (default)"},
       {{"--heartbeat-interval=0"},
        {},
        "",
@@ -739,8 +739,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--max-request-bytes=20000000", "--memory-bytes=268435456"},
        {},
        "",
-       "--max-request-bytes=20000000 is too large for --memory-bytes=268435456: the log gets "
-       "53687091 bytes of it and must hold 4 requests; raise --memory-bytes or lower "
+       "--max-request-bytes=20000000 is too large for --memory-bytes=268435456: the Raft log gets "
+       "53687091 bytes and must hold 4 requests; raise --memory-bytes or lower "
        "--max-request-bytes"},
       {{"--auto-compaction-mode=sometimes"},
        {},
@@ -761,8 +761,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "--memory-bytes=\"1000\": must be a whole number of bytes from 33554432 to 1099511627776; "
-       "correct it, or remove it to use the default (half of the container's limit, or an eighth "
-       "of the machine: 180 MiB to 2 GiB)"},
+       "correct it, or remove it to use the default (50% of the container's limit, or else 12.5% "
+       "of RAM, from 180 MiB to 2 GiB)"},
       {{"--initial-cluster-state=old"},
        {},
        "",
@@ -778,19 +778,19 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--listen-client-urls=127.0.0.1:1"},
        {},
        "",
-       "--listen-client-urls=\"127.0.0.1:1\": \"127.0.0.1:1\" is not an http URL; write "
+       "--listen-client-urls=\"127.0.0.1:1\": \"127.0.0.1:1\" is not an http URL; expected "
        "http://host:port; correct it, or remove it to use the default (http://localhost:2379)"},
       {{"--listen-client-urls=http://127.0.0.1"},
        {},
        "",
-       "--listen-client-urls=\"http://127.0.0.1\": \"http://127.0.0.1\" has no port; write "
+       "--listen-client-urls=\"http://127.0.0.1\": \"http://127.0.0.1\" has no port; expected "
        "http://host:port; correct it, or remove it to use the default (http://localhost:2379)"},
       {{"--listen-client-urls=http://127.0.0.1:65536"},
        {},
        "",
        "--listen-client-urls=\"http://127.0.0.1:65536\": \"http://127.0.0.1:65536\" has a port "
-       "that is not between 1 and 65535; write http://host:port; correct it, or remove it to use "
-       "the default (http://localhost:2379)"},
+       "that is not between 1 and 65535; expected http://host:port; correct it, or remove it to "
+       "use the default (http://localhost:2379)"},
       {{"--listen-peer-urls=http://kvd-0.example:1"},
        {},
        "",
@@ -801,13 +801,13 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "--listen-peer-urls=\"http://::1:1\": \"http://::1:1\" has an IPv6 address without "
-       "brackets; write http://host:port; correct it, or remove it to use the default "
+       "brackets; expected http://host:port; correct it, or remove it to use the default "
        "(http://localhost:2380)"},
       {{"--listen-client-urls=http://127.0.0.1:1/path"},
        {},
        "",
-       "--listen-client-urls=\"http://127.0.0.1:1/path\": \"http://127.0.0.1:1/path\" has more "
-       "than a host and a port; write http://host:port; correct it, or remove it to use the "
+       "--listen-client-urls=\"http://127.0.0.1:1/path\": \"http://127.0.0.1:1/path\" must contain "
+       "only a host and a port; expected http://host:port; correct it, or remove it to use the "
        "default (http://localhost:2379)"},
       {{"--listen-client-urls=http://127.0.0.1:1", "--listen-peer-urls=http://127.0.0.1:1"},
        {},
@@ -823,34 +823,33 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "--initial-cluster lists a with the URLs http://a:1, but "
-       "--initial-advertise-peer-urls=http://localhost:2380; make them equal"},
+       "--initial-advertise-peer-urls=http://localhost:2380; they must match"},
       {{"--initial-cluster=http://a:1"},
        {},
        "",
        "--initial-cluster=\"http://a:1\": \"http://a:1\" must be name=http://host:port; separate "
-       "members with commas; correct it, or remove it to use the default (this member alone)"},
+       "members with commas; correct it, or remove it to use the default (only this member)"},
       {{"--initial-cluster=a=http://x:1,b=http://x:1"},
        {},
        "",
        "--initial-cluster=\"a=http://x:1,b=http://x:1\": http://x:1 is listed for both \"a\" and "
-       "\"b\"; use different URLs; correct it, or remove it to use the default (this member "
-       "alone)"},
+       "\"b\"; use different URLs; correct it, or remove it to use the default (only this member)"},
       // TLS and other things that must not be ignored.
       {{"--listen-client-urls=https://127.0.0.1:1"},
        {},
        "",
-       "cannot listen on https://127.0.0.1:1 without keys; set --cert-file and --key-file, or "
-       "--auto-tls"},
-      {{"--cert-file=/x"}, {}, "", "--cert-file and --key-file belong together; set both"},
+       "cannot listen on https://127.0.0.1:1 without TLS credentials; set --cert-file and "
+       "--key-file, or --auto-tls"},
+      {{"--cert-file=/x"}, {}, "", "--cert-file and --key-file must be set together"},
       {{"--client-cert-auth"},
        {},
        "",
-       "--trusted-ca-file is missing: --client-cert-auth, revocation lists and allowed names need "
-       "the CA that signs the certificates of callers"},
+       "--trusted-ca-file is missing: --client-cert-auth, revocation lists and allowed names "
+       "require the CA that signs client certificates"},
       {{},
        {{"KVD_PEER_TRUSTED_CA_FILE", "/x"}},
        "",
-       "--peer-trusted-ca-file needs a certificate; set --peer-cert-file and --peer-key-file"},
+       "--peer-trusted-ca-file requires a certificate; set --peer-cert-file and --peer-key-file"},
       {{"--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"},
        {},
        "",
@@ -858,24 +857,24 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {{"--peer-secret-name=s"},
        {},
        "",
-       "--peer-secret-name needs --kubernetes-statefulset; use --peer-secret-file"},
+       "--peer-secret-name requires --kubernetes-statefulset; use --peer-secret-file"},
       {{"--force-new-cluster"},
        {},
        "",
-       "--force-new-cluster=\"true\": must be NAME=CLUSTER: the surviving member and the id of the "
+       "--force-new-cluster=\"true\": must be NAME=CLUSTER: the surviving member and the ID of the "
        "lost cluster; \"kvctl recover plan\" prints both; correct it, or remove it to use the "
        "default (none)"},
       {{"--force-new-cluster=b"},
        {},
        "",
-       "--force-new-cluster=\"b\": must be NAME=CLUSTER: the surviving member and the id of the "
+       "--force-new-cluster=\"b\": must be NAME=CLUSTER: the surviving member and the ID of the "
        "lost cluster; \"kvctl recover plan\" prints both; correct it, or remove it to use the "
        "default (none)"},
       {{"--restore-from=/backup.db"},
        {},
        "",
-       "--restore-from=/backup.db needs --join or --kubernetes-statefulset; without them, prepare "
-       "the data directory with \"kvctl snapshot restore\""},
+       "--restore-from=/backup.db requires --join or --kubernetes-statefulset; without them, "
+       "prepare the data directory with \"kvctl snapshot restore\""},
       {{"--proxy=on"},
        {},
        "",
@@ -913,12 +912,13 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
       {file,
        {},
        "client-transport-security:\n  cert-file: /x\n",
-       "--cert-file and --key-file belong together; set both"},
+       "--cert-file and --key-file must be set together"},
       {{"--runtime-config-file=kvd.yaml"},
        {},
        "log-level: warn\nname: x",
-       "kvd.yaml:2: name cannot change while kvd runs; --runtime-config-file may only contain "
-       "quota-backend-bytes, quotas, log-level, force-new-cluster; move this one to --config-file"},
+       "kvd.yaml:2: name cannot be changed at runtime; --runtime-config-file may only contain "
+       "quota-backend-bytes, quotas, log-level, force-new-cluster; move this setting to "
+       "--config-file"},
       {{},
        {{"KVD_RUNTIME_CONFIG_FILE", "other.yaml"}},
        "",
@@ -1071,8 +1071,8 @@ TEST_CASE("a value that only etcd supports becomes the nearest one, with a warni
                   {},
                   "",
                   "warnings",
-                  "--auto-compaction-retention=1h with --auto-compaction-mode=revision compacts "
-                  "nothing; give a number of revisions, or use the mode periodic"}});
+                  "--auto-compaction-retention=1h with --auto-compaction-mode=revision never "
+                  "compacts; specify a number of revisions, or use periodic mode"}});
 }
 
 TEST_CASE("only a peer URL that somebody has set can move a member") {
@@ -1190,11 +1190,11 @@ TEST_CASE("addresses that etcd takes") {
        "a=http://localhost:2380"},
   });
   CHECK(Error(Load({"--listen-client-urls=unixs://a:0"}))
-            .starts_with("cannot listen on unixs://a:0 without keys"));
+            .starts_with("cannot listen on unixs://a:0 without TLS credentials"));
   CHECK(Error(Load({"--listen-client-http-urls=http://localhost:2379"}))
             .ends_with("use different ports"));
   CHECK(Error(Load({"--join=a,b", "--initial-advertise-peer-urls=http://0.0.0.0:1"}))
-            .ends_with("host name of the machine"));
+            .ends_with("IP address or host name"));
 }
 
 TEST_CASE("--join finds this machine by its IP address") {
@@ -1526,14 +1526,14 @@ TEST_CASE("--initial-cluster is ignored once the disk belongs to a member") {
   const std::vector<std::string> arguments = {"--name=a", "--data-dir=/d",
                                               "--initial-cluster=a=http://a:1,b=http://b:1",
                                               "--initial-advertise-peer-urls=http://new:1"};
-  CHECK(Error(Load(arguments)).find("make them equal") != std::string::npos);
+  CHECK(Error(Load(arguments)).find("must match") != std::string::npos);
   const absl::StatusOr<CommandLine> line = Load(arguments, {}, "", {{"/d/member", ""}});
   INFO(Error(line));
   REQUIRE(line.ok());
   CHECK(Join(line->config.initial_cluster) == "a=http://new:1 b=http://b:1");
   REQUIRE(line->config.warnings.size() == 1);
   CHECK(line->config.warnings[0].starts_with(
-      "--initial-cluster is ignored, because /d has the data of a member"));
+      "--initial-cluster does not match --initial-advertise-peer-urls; ignoring it because /d"));
 }
 
 TEST_CASE("a file that is not YAML is refused with its line") {
@@ -1642,13 +1642,13 @@ TEST_CASE("the flags of the continuous backup and of a restore from it") {
       {{"--backup-url=/backups"}, "--backup-url: "},
       {{"--backup-url=s3://user:hunter2@bucket"}, "--backup-url: "},
       {{"--restore-from=s3://user:hunter2@bucket"}, "--restore-from: "},
-      {{"--backup-key-file=k"}, "no backup without --backup-url"},
+      {{"--backup-key-file=k"}, "--backup-key-file requires --backup-url"},
       {{url, "--backup-interval=99ms"}, "100ms"},
       {{url, "--backup-retention=0s"}, "at least 1s"},
       {{url, "--backup-retention=7"}, "such as 12h or 7d"},
       {{from}, "kvctl backup restore"},
-      {{"--restore-from=file.db", time}, "need the URL"},
-      {{from, time, "--restore-to-revision=5"}, "both choose a state"},
+      {{"--restore-from=file.db", time}, "require --restore-from"},
+      {{from, time, "--restore-to-revision=5"}, "mutually exclusive"},
       {{from, "--restore-to-time=10m ago"}, "RFC 3339"},
       {{from, "--restore-to-revision=0"}, "must be"},
       {{from, "--restore-cluster-id=xyz"}, "kvctl backup list"}};
@@ -1668,7 +1668,7 @@ TEST_CASE("a list of allowed names never allows more than it says without a word
   };
   for (const char* list :
        {"allowed-cn: ['']", "allowed-hostname: ['']", "allowed-cn: ['a,evil']"}) {
-    CHECK(Error(load(list)).find("must not be empty or have a comma") != std::string::npos);
+    CHECK(Error(load(list)).find("must not be empty or contain a comma") != std::string::npos);
   }
   CHECK(Error(load("allowed-cn: ','")).find("has only empty entries") != std::string::npos);
   CHECK(Error(Load({"--host-whitelist=,"})).find("has only empty entries") != std::string::npos);

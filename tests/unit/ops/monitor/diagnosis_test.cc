@@ -96,22 +96,21 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
   }
   SECTION("one member is cut off from the leader") {
     member(2)->set_leader_id(0);
-    expected = {"member m2 knows no leader, so its clients cannot write"};
+    expected = {"member m2 has no leader, so its clients cannot write"};
   }
   SECTION("only the alarms of the newest state count") {
     member(1)->add_alarms()->set_type("NOSPACE");
     member(2)->set_applied_index(50'000);
     member(2)->add_alarms()->set_type("CORRUPT");
     member(2)->mutable_alarms(0)->set_member_id(3);
-    expected = {"alarm CORRUPT on m3: the data of the members differs, so writes fail"};
+    expected = {"alarm CORRUPT on m3: the members' data differs, so writes fail"};
   }
   SECTION("the disk limit is critical although it raises no alarm") {
     member(1)->set_data_bytes(85);
     member(2)->set_data_bytes(99);
     expected = {
-        "the data of member m2 has reached 99 % of its limit, so writes that add data fail or soon "
-        "will",
-        "the data of member m1 has reached 85 % of its limit"};
+        "member m2 has used 99% of its storage limit, so writes that add data fail or soon will",
+        "member m1 has used 85% of its storage limit"};
   }
   SECTION("problems of single members") {
     member(1)->set_data_bytes(85);
@@ -119,10 +118,10 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
     member(3)->mutable_certificates(0)->set_port("peer");
     member(3)->mutable_certificates(0)->set_seconds_left(4000);
     member(4)->set_disk_used_bytes(1);
-    expected = {"the disk of member m4 is short of space: kvd uses 0 MiB, and 0 MiB are free",
-                "the data of member m1 has reached 85 % of its limit",
+    expected = {"the disk of member m4 is low on space: 0 MiB used by kvd, 0 MiB free",
+                "member m1 has used 85% of its storage limit",
                 "member m2 is 49000 log entries behind",
-                "the certificate of the peer port of member m3 expires in less than 2 h"};
+                "the peer certificate of member m3 expires in less than 2 h"};
   }
   Diagnose(members, cluster);
   std::vector<std::string> summaries;
@@ -174,7 +173,7 @@ TEST_CASE("the diagnosis of the backup trusts the member that knows the most") {
   SECTION("healthy") {}
   SECTION("behind") {
     best.set_lag_seconds(61);
-    expected = {"the backup lacks the writes of the last 1m1s"};
+    expected = {"the backup is missing the writes of the last 1m1s"};
   }
   SECTION("no base yet") {
     best.set_lag_seconds(61);

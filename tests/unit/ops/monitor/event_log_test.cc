@@ -80,7 +80,7 @@ TEST_CASE_METHOD(TwoEventLogs, "a change that two members see is one event") {
   second.Merge(first.List());
   facts.term = facts.leader = 2;
   Observe(second);
-  CHECK(Merged(Event::MEMBERSHIP) == Lines{"member 3 was removed: a client asked for it"});
+  CHECK(Merged(Event::MEMBERSHIP) == Lines{"member 3 was removed: a client requested it"});
   CHECK(Merged(Event::ALARM).size() == 1);
   CHECK_FALSE(second.Observe(facts));
 }
@@ -102,7 +102,7 @@ TEST_CASE_METHOD(TwoEventLogs, "the number and the size of events are bounded") 
   huge[0].set_kind(Event::DAMAGE);
   huge[0].set_time_ms(INT64_MAX);
   first.Merge(huge);
-  CHECK(Merged(Event::DAMAGE) == Lines{"2 reported a damaged disk: " + std::string(399, 'x')});
+  CHECK(Merged(Event::DAMAGE) == Lines{"2 reported disk corruption: " + std::string(399, 'x')});
   CHECK(Merged(Event::ELECTION).back().starts_with("1 became leader at term 299"));
   CHECK(first.List().size() == EventLog::kEventsMax);
 }

@@ -164,6 +164,16 @@ absl::Status ReadAutoCompactionMode(std::string_view text, Config& config) {
                                                   : InvalidArgument("must be periodic or revision");
 }
 
+// A tiny quota only causes a warning, because etcd accepts it and it is useful in tests.
+FlagResult ReadStorageQuota(std::string_view text, int64_t& target) {
+  constexpr int64_t kPlausibleBytesMin = 1 << 20;  // The Helm chart rejects anything smaller.
+  RETURN_IF_ERROR(ReadNumber<int64_t>(text, INT64_MIN, INT64_MAX, "bytes", target));
+  if (target <= 0 || target >= kPlausibleBytesMin) return absl::OkStatus();
+  return {absl::OkStatus(),
+          "the quota is less than 1 MiB, so writes will soon fail with \"database space "
+          "exceeded\"; note that the value is in bytes"};
+}
+
 absl::Status ReadMaxConcurrentStreams(std::string_view text, Config& config) {
   if (ParseInteger(text) == 0) return absl::OkStatus();  // 0 means no limit.
   return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.services.http.concurrent_streams_max);
@@ -296,8 +306,7 @@ Flags UsedFlags(Config& config) {
        "poll briefly before sleeping, which uses more CPU to reduce the latency of frequent "
        "requests",
        "true, unless there is a CPU limit or only one CPU", kLimits},
-      {"quota-backend-bytes",
-       IntoNumber(config.services.quota_bytes, INT64_MIN, INT64_MAX, "bytes"),
+      {"quota-backend-bytes", Into(config.services.quota_bytes, ReadStorageQuota),
        "maximum size of the data in bytes; 0 means 40% of the disk", "0", kLimits, kReloads},
       {"quotas", Into(config.services.quotas, ReadDeclaredQuotas).As(cli::Type::kString),
        "per-prefix quotas in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",

@@ -1075,6 +1075,16 @@ TEST_CASE("a value that only etcd supports becomes the nearest one, with a warni
                   "compacts; specify a number of revisions, or use periodic mode"}});
 }
 
+TEST_CASE("a storage quota below 1 MiB is accepted with a warning") {
+  for (const int64_t bytes : {-1, 0, 1, 8, (1 << 20) - 1, 1 << 20}) {
+    CAPTURE(bytes);
+    const Config config = Load({"--quota-backend-bytes=" + std::to_string(bytes)}).value().config;
+    CHECK(config.services.quota_bytes == bytes);
+    const bool is_tiny = bytes > 0 && bytes < (1 << 20);
+    CHECK(Show(config, "warnings").starts_with("--quota-backend-bytes") == is_tiny);
+  }
+}
+
 TEST_CASE("only a peer URL that somebody has set can move a member") {
   CHECK(Load({}, {})->config.node.member.peer_urls_are_guessed);
   CHECK_FALSE(Load({"--listen-peer-urls=http://localhost:2380"}, {})

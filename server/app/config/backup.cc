@@ -1,7 +1,7 @@
-#include "server/app/config/backup.h"
-
+// Defines and validates the flags for continuous backup and restore.
 #include "base/sha256.h"
 #include "base/status.h"
+#include "server/app/config/flags.h"
 
 namespace kv {
 namespace {

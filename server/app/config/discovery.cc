@@ -1,7 +1,5 @@
-#include "server/app/config/discovery.h"
-
+// Flags for automatic discovery of members (--join, --kubernetes-…), recovery and shutdown.
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <map>
@@ -9,6 +7,7 @@
 #include <utility>
 
 #include "base/status.h"
+#include "server/app/config/flags.h"
 #include "server/app/config/values.h"
 #include "server/member/cluster/force.h"
 #include "server/member/cluster/membership_rules.h"

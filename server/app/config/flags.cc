@@ -11,11 +11,6 @@
 
 #include "absl/strings/ascii.h"
 #include "base/status.h"
-#include "server/app/config/backup.h"
-#include "server/app/config/declared_quotas.h"
-#include "server/app/config/discovery.h"
-#include "server/app/config/removed_flags.h"
-#include "server/app/config/security.h"
 #include "server/raft/members.h"
 
 namespace kv {

@@ -22,7 +22,7 @@ enum class FlagSupport {
   kUsed,
   kIgnored,      // kvd accepts the flag with a warning. `help` is the reason.
   kUnsupported,  // Accepted only if empty or set to an etcd default. `help` is the alternative.
-  kRemoved,      // Existed in an earlier kvd release (removed_flags.h). `help` says what to do.
+  kRemoved,      // Existed in an earlier kvd release (removed_flags.cc). `help` says what to do.
 };
 
 // Binds a flag to a Config field. `read` parses a value and stores it in that field.
@@ -114,6 +114,13 @@ using Flags = std::vector<Flag>;
 // Returns the flags that kvd uses, then those that only etcd has, and then the removed ones. They
 // write into `config`, which must outlive them.
 Flags MakeFlags(Config& config);
+// The parts of the table that are defined in other files. RemovedFlags must be applied last,
+// because whether a value is harmless can depend on `config`.
+Flags BackupFlags(Config& config);
+Flags DiscoveryFlags(Config& config);
+Flags SecurityFlags(Config& config);
+Flags RemovedFlags(Config& config);
+
 // Whether etcd also has this flag and would accept `value` for it.
 bool IsEtcdFlag(const Flag& flag, std::string_view value);
 // Strips one "experimental-" prefix, which many flags had in older etcd releases.
@@ -125,6 +132,17 @@ const Flag* FindFlag(const Flags& flags, std::string_view name);
 // Parses --auto-compaction-retention in the unit that --auto-compaction-mode selects. Error
 // messages already include both flags.
 absl::Status ReadAutoCompaction(Config& config);
+// Rejects contradictory backup settings and warns about a missing encryption key. Reads no files.
+absl::Status CheckBackup(const ConfigSources& sources, Config& config);
+// Rejects TLS and auth settings that contradict each other or the URLs, and warns about risky ones.
+// Call after the default URLs are filled in. Reads no files.
+absl::Status CheckSecurity(Config& config);
+// Finds this process's --join entry or pod, and derives the name and addresses that the user left
+// unset. `config.name` must be empty unless the user set it. If discovery is off, this only rejects
+// settings that require discovery.
+absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
+// Fills `config.node` and `config.stop` from `config.discovery`.
+void DeriveDiscovery(Config& config);
 
 // The output of kvd --help, which fits on an 80x24 screen.
 std::string ShortHelp();

@@ -1,5 +1,9 @@
-#include "server/app/config/removed_flags.h"
-
+// Flags that earlier releases of kvd had.
+//
+// An upgrade often starts the new binary with the old settings, for example from the previous
+// release's Helm chart or systemd unit. kvd therefore ignores a removed flag with a warning if that
+// is harmless, and fails to start only if the user relies on the value's effect. Both messages say
+// what replaces the flag.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -10,6 +14,7 @@
 
 #include "absl/strings/numbers.h"
 #include "base/text.h"
+#include "server/app/config/flags.h"
 
 namespace kv {
 namespace {

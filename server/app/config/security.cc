@@ -1,10 +1,10 @@
-#include "server/app/config/security.h"
-
+// Defines and validates the TLS and authentication flags.
 #include <fmt/ranges.h>
 
 #include <algorithm>
 
 #include "base/status.h"
+#include "server/app/config/flags.h"
 #include "server/app/config/values.h"
 
 namespace kv {

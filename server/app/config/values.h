@@ -15,6 +15,7 @@
 #include "absl/time/time.h"
 #include "base/text.h"
 #include "server/app/config/config.h"
+#include "storage/mvcc/quotas.h"
 
 namespace kv {
 
@@ -85,5 +86,9 @@ absl::Status ReadUrls(std::string_view text, std::vector<Url>& target);
 // Like ReadUrls, but rejects host names other than localhost, because they may resolve to a
 // different address later.
 absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target);
+
+// Parses --quotas, a YAML map from prefixes to their limits (docs/reference/limits.md#quotas), and
+// sorts the result by prefix. Fails, naming the quota, if one is invalid or overlaps another.
+absl::Status ReadDeclaredQuotas(std::string_view text, std::vector<Quota>& target);
 
 }  // namespace kv

@@ -1,4 +1,6 @@
-// Sends the spans of sampled requests to an OpenTelemetry collector, with OTLP over gRPC.
+// Sends the spans of sampled requests to an OpenTelemetry collector, with OTLP over gRPC. Each
+// request becomes one span, with a child for each of its phases. docs/operate/monitoring.md#tracing
+// lists the attributes.
 //
 // Requests wait in a bounded queue, from which a dedicated loop exports one batch at a time. Each
 // batch is a single call on a new Connection and is never retried, so a slow or unreachable

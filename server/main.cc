@@ -25,7 +25,6 @@
 #include <cstdlib>
 #include <cstring>
 #include <filesystem>
-#include <functional>
 #include <map>
 #include <optional>
 #include <set>
@@ -79,14 +78,13 @@ class SettingsFiles {
  public:
   absl::StatusOr<std::string> Read(const std::string& path) {
     // Without O_NONBLOCK, opening a named pipe waits for its writer.
-    const int file = open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
-    if (file < 0) return LastError(absl::StatusCode::kNotFound);
+    const kv::Descriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
+    if (file.get() < 0) return LastError(absl::StatusCode::kNotFound);
     struct stat info{};
-    fstat(file, &info);
+    fstat(file.get(), &info);
     const bool regular = S_ISREG(info.st_mode);
     absl::StatusOr<std::string> text =
-        regular || !pipes_.contains(path) ? ReadAll(file, regular) : LastRead(path);
-    close(file);
+        regular || !pipes_.contains(path) ? ReadAll(file.get(), regular) : LastRead(path);
     if (text.ok()) contents_[path] = *text;
     if (text.ok() && !regular) pipes_.insert(path);
     return text;
@@ -240,16 +238,6 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
   last_error = error;
 }
 
-// Returns the sources for a periodic reload, which rereads only `runtime_file` and uses the cached
-// contents of all other files.
-kv::ConfigSources PeriodicReloadSources(const std::string& runtime_file, kv::ConfigSources sources,
-                                        SettingsFiles& files) {
-  sources.read_file = [runtime_file, &files](const std::string& path) {
-    return path == runtime_file ? files.Read(path) : files.LastRead(path);
-  };
-  return sources;
-}
-
 int ReportConfigError(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
   return kv::IsTransientDiskError(status) ? 1 : 2;  // An init system should retry after EIO.
@@ -329,15 +317,10 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
   absl::Status opened = kv::OpenProcessLog(config.logging);
   if (opened.ok()) opened = kv::OpenAuditFile(config.logging, config.services.audit);
   if (!opened.ok()) return ReportConfigError(opened);
-  // notifier(event) returns a callback that sends `event` to the poll loop below.
-  const auto notifier = [events](uint64_t event) {
-    return [events, event] { (void)!write(events, &event, sizeof event); };
-  };
   const int poll_timeout = config.runtime_config_file.empty() ? -1 : kReloadIntervalMs;
-  kv::Server server(std::move(config), [&notifier](int exit_status) {
+  kv::Server server(std::move(config), [events](int exit_status) {
     const std::array event_by_exit_status{kRemoved, kFailed, kRefused};
-    const auto notify = notifier(event_by_exit_status.at(static_cast<size_t>(exit_status)));
-    notify();
+    eventfd_write(events, event_by_exit_status.at(static_cast<size_t>(exit_status)));
   });
   if (const absl::Status status = server.Start(); !status.ok()) {
     spdlog::critical("cannot start: {}", kv::Message(status));
@@ -374,14 +357,14 @@ int Run(kv::Config config, const kv::ConfigSources& sources, const kv::ConfigSou
       if (!stopping) spdlog::info("stopping: signal={}", number);
     }
     uint64_t event_bits = 0;
-    if (ready[1].revents != 0) (void)!read(events, &event_bits, sizeof event_bits);
+    if (ready[1].revents != 0) eventfd_read(events, &event_bits);
     if ((event_bits & kFailed) != 0) exit_status = 1;
     if ((event_bits & kRefused) != 0) exit_status = 2;
     kv::ExitInsteadOfRestarting(exit_status);
     if ((event_bits & kStopped) != 0) return LimitExitTime(exit_status);
     if (!stopping) {
       stopping = true;
-      server.Stop(notifier(kStopped));
+      server.Stop([events] { eventfd_write(events, kStopped); });
     }
   }
 }
@@ -430,8 +413,12 @@ int main(int argc, char** argv) {
   umask(umask(0) | S_IRWXO | (line->config.etcd_dir.empty() ? 0 : S_IRWXG));
   DisableCoreDumps();
   files.StopWaiting();
-  const kv::ConfigSources periodic =
-      PeriodicReloadSources(line->config.runtime_config_file, sources, files);
+  // A periodic reload rereads only the runtime file, and uses the cached contents of all others.
+  kv::ConfigSources periodic = sources;
+  periodic.read_file = [&files,
+                        runtime = line->config.runtime_config_file](const std::string& path) {
+    return path == runtime ? files.Read(path) : files.LastRead(path);
+  };
   const int exit_status = Run(std::move(line->config), sources, periodic);
   kv::FlushProcessLog();
   return exit_status;

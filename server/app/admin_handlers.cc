@@ -77,7 +77,7 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
   for (const std::string& warning : security->warnings()) status.add_warnings(warning);
   const MembershipStatus membership = node->membership_status();
   for (const std::string& warning : membership.warnings) status.add_warnings(warning);
-  *status.mutable_disk_health() = DiskHealthOf(*node);
+  *status.mutable_disk_health() = membership.disk;
   if (const auto hang = FindDiskHang())
     status.add_warnings("slow disk: " + hang->text + "; check the disk");
   for (const tls::Credentials* port : {security->client(), security->peer()}) {
@@ -97,8 +97,6 @@ Completion<absl::StatusOr<Response>> GuaranteeAnswer(api::Done<Response> done) {
 }
 
 }  // namespace
-
-kvd::v1::DiskHealth DiskHealthOf(const Node& node) { return node.membership_status().disk; }
 
 std::vector<std::string> WaitReasons(const Node& node) {
   MembershipStatus status = node.membership_status();

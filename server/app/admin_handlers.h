@@ -7,7 +7,6 @@
 
 namespace kv {
 
-kvd::v1::DiskHealth DiskHealthOf(const Node& node);  // Thread-safe.
 // Lists what the node is waiting for. If it is waiting and its disk is corrupt, the last entry
 // describes the corruption. Thread-safe.
 std::vector<std::string> WaitReasons(const Node& node);

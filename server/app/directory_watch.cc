@@ -3,8 +3,6 @@
 #include <fmt/format.h>
 #include <sys/stat.h>
 
-#include <utility>
-
 #include "server/app/restart.h"
 #include "storage/disk/disk_space.h"
 #include "storage/disk/pinned_directory.h"

@@ -28,14 +28,13 @@ namespace kv {
 using LogOutput = std::function<size_t(std::string_view text, std::string& error)>;
 LogOutput DescriptorOutput(int descriptor);
 
-// Writes lines to an output, in order. Thread-safe.
+// Writes lines to an output, in order. Thread-safe. The destructor waits for the current write.
 class LineWriter {
  public:
   // `queue_bytes_max` limits the queued lines. `runtime` must outlive the writer. `format` applies
   // only to the writer's own reports of lost lines.
   LineWriter(Runtime* runtime, LogOutput output, size_t queue_bytes_max,
              LogFormat format = LogFormat::kText);
-  ~LineWriter() = default;  // Blocks until the current write returns.
 
   enum class WhenFull { kDrop, kKeep };  // kKeep is for the last line before the process ends.
   // `line` ends with a newline. Never blocks.

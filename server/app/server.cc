@@ -225,8 +225,8 @@ PeerNetworkOptions Server::MakeNetworkOptions() {
   options.listen_urls = UrlStrings(config_.listen_peer_urls);
   options.data_dir = config_.data_dir + "/member";
   options.env = WatchedDisk();
-  options.outbox_bytes_max =
-      config_.node.replica.raft.max_log_bytes;  // Room for all in-flight entries.
+  // Leave room for all in-flight entries.
+  options.outbox_bytes_max = config_.node.replica.raft.max_log_bytes;
   options.message_bytes_max =
       std::max(options.message_bytes_max, config_.services.request_bytes_max + kEnvelopeBytes);
   // Use at most a quarter of the memory limit, but always leave room for two of the largest
@@ -349,7 +349,7 @@ absl::Status Server::Start() {
                                      absl::Now},
         config_.tracing);
   }
-  const auto disk_health = [this] { return DiskHealthOf(node_); };
+  const auto disk_health = [this] { return node_.membership_status().disk; };
   api::ServeCorruptionReports(network_, disk_health);
   metrics_.SetDiskHealthSource(disk_health);
   if (MustAwaitData()) {
@@ -421,7 +421,7 @@ void Server::Serve() {
                           .metrics = &metrics_,
                           .activity = activity_.get(),
                           .now = auth::CoarseNow,
-                          .disk_health = [this] { return DiskHealthOf(node_); },
+                          .disk_health = [this] { return node_.membership_status().disk; },
                           .slow_tolerance = options_.slow_tolerance});
   const auto journal_keeps = [this](Index index) { return node_.TasksKeepEntriesThrough(index); };
   services_ = std::make_unique<api::Services>(

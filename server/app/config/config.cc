@@ -520,7 +520,7 @@ absl::Status ApplySources(const Flags& flags, const ConfigSources& sources, Sett
 
 // Rejects the root password variables of Bitnami's etcd image. They enable authentication there, so
 // ignoring them would open the store to everybody.
-absl::Status RefuseBitnamiPassword(const Variables& environment, const Config& config) {
+absl::Status RejectBitnamiPassword(const Variables& environment, const Config& config) {
   if (!config.services.auth.root_password_file.empty()) return absl::OkStatus();
   for (const char* name : {"ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"}) {
     if (!environment.contains(name) || environment.at(name).empty()) continue;
@@ -687,7 +687,7 @@ absl::Status CompleteConfig(const ConfigSources& sources, const StoredMembers& s
   WarnAboutWildcards(config);
   RETURN_IF_ERROR(Validate(config));
   RETURN_IF_ERROR(CheckSecurity(config));
-  RETURN_IF_ERROR(RefuseBitnamiPassword(sources.environment, config));
+  RETURN_IF_ERROR(RejectBitnamiPassword(sources.environment, config));
   // An error in `pending` also means that the directory has data. That error is returned at the
   // end, when the configuration is complete enough to explain how to migrate.
   const bool has_data = has_pending_members || !pending.ok() || stored.has_member;

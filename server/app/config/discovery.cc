@@ -59,9 +59,7 @@ absl::Status ReadJoin(std::string_view text, Config& config) {
           "\"{}\" must be host, host:port or http://host:port, optionally prefixed with name=",
           entry);
     }
-    if (IsWildcard(*url)) {
-      return InvalidArgument(NotReachable(*url));
-    }
+    if (IsWildcard(*url)) return InvalidArgument(NotReachable(*url));
     if (!urls.insert(*url).second) return InvalidArgument("{} is listed twice", url->Text());
     listed.peer_urls = {*url};
     ++hosts[url->host];
@@ -149,30 +147,18 @@ absl::Status ReadForce(std::string_view text, Config& config) {
   return CheckName(config.force_name);
 }
 
-const ListedMember* Find(const std::vector<ListedMember>& list, std::string_view name) {
-  const auto at = std::ranges::find(list, name, &ListedMember::name);
-  return at == list.end() ? nullptr : &*at;
-}
-
 // Finds this process in --join: by --name, by its advertised address, or by the host name.
 const ListedMember* OwnJoinEntry(const ConfigSources& sources, const Config& config) {
-  const std::vector<ListedMember>& join = config.discovery.join;
-  if (!config.name.empty()) return Find(join, config.name);
-  for (const ListedMember& listed : join) {
+  const std::vector<Url>& advertised = config.initial_advertise_peer_urls;
+  const auto is_own = [&](const ListedMember& listed) {
+    if (!config.name.empty()) return listed.name == config.name;
     const Url& url = listed.peer_urls.front();
-    if (std::ranges::find(config.initial_advertise_peer_urls, url) !=
-        config.initial_advertise_peer_urls.end()) {
-      return &listed;
-    }
-  }
-  if (!config.initial_advertise_peer_urls.empty()) return nullptr;
-  for (const ListedMember& listed : join) {
-    const std::string& host = listed.peer_urls.front().host;
-    if (host == sources.host_name || host.substr(0, host.find('.')) == sources.host_name) {
-      return &listed;
-    }
-  }
-  return nullptr;
+    if (!advertised.empty()) return std::ranges::count(advertised, url) > 0;
+    return url.host == sources.host_name ||
+           url.host.substr(0, url.host.find('.')) == sources.host_name;
+  };
+  const auto own = std::ranges::find_if(config.discovery.join, is_own);
+  return own == config.discovery.join.end() ? nullptr : &*own;
 }
 
 // Finds this process in --join by IP address: the entry that --listen-peer-urls accepts connections

@@ -214,35 +214,6 @@ absl::Status ReadAuditPrefix(std::string_view text, Config& config) {
              : InvalidArgument("requires --audit-log");
 }
 
-}  // namespace
-
-absl::Status ReadAutoCompaction(Config& config) {
-  const std::string& text = config.auto_compaction_retention;
-  const std::optional<int64_t> number = ParseDecimal(text.empty() ? "0" : text);
-  const std::optional<absl::Duration> duration = ParseDuration(text);
-  const bool periodic = config.auto_compaction_mode == "periodic";
-  const std::string settings =
-      fmt::format("--auto-compaction-retention={} with --auto-compaction-mode={}", text,
-                  config.auto_compaction_mode);
-  if (!number && !duration) {
-    return InvalidArgument("{}: must be a whole number of {}", settings,
-                           periodic ? "hours, or a duration such as 30m" : "revisions");
-  }
-  if (periodic) {
-    config.services.auto_compaction.period = number ? absl::Hours(*number) : *duration;
-  } else if (number) {
-    config.services.auto_compaction.revisions = *number;
-  } else {
-    // The mode is "revision", but the value is a duration. Only warn, because etcd accepts this: it
-    // takes the nanoseconds as the number of revisions to keep, and so never compacts.
-    config.warnings.push_back(
-        settings + " never compacts; specify a number of revisions, or use periodic mode");
-  }
-  return absl::OkStatus();
-}
-
-namespace {
-
 constexpr bool kReloads = true;
 
 // NOLINTNEXTLINE(readability-function-size): a table.
@@ -480,6 +451,31 @@ Flags ForeignFlags() {
 }
 
 }  // namespace
+
+absl::Status ReadAutoCompaction(Config& config) {
+  const std::string& text = config.auto_compaction_retention;
+  const std::optional<int64_t> number = ParseDecimal(text.empty() ? "0" : text);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
+  const bool periodic = config.auto_compaction_mode == "periodic";
+  const std::string settings =
+      fmt::format("--auto-compaction-retention={} with --auto-compaction-mode={}", text,
+                  config.auto_compaction_mode);
+  if (!number && !duration) {
+    return InvalidArgument("{}: must be a whole number of {}", settings,
+                           periodic ? "hours, or a duration such as 30m" : "revisions");
+  }
+  if (periodic) {
+    config.services.auto_compaction.period = number ? absl::Hours(*number) : *duration;
+  } else if (number) {
+    config.services.auto_compaction.revisions = *number;
+  } else {
+    // The mode is "revision", but the value is a duration. Only warn, because etcd accepts this: it
+    // takes the nanoseconds as the number of revisions to keep, and so never compacts.
+    config.warnings.push_back(
+        settings + " never compacts; specify a number of revisions, or use periodic mode");
+  }
+  return absl::OkStatus();
+}
 
 Flags MakeFlags(Config& config) {
   Flags flags = UsedFlags(config);

@@ -53,7 +53,7 @@ std::string_view MisspelledSecurityFlag(const Flags& flags, std::string_view nam
   return nearest && nearest->for_security && IsMisspelled(name, nearest->name) ? nearest->name : "";
 }
 
-absl::Status RefuseMisspelled(std::string_view setting, std::string_view meant) {
+absl::Status RejectMisspelled(std::string_view setting, std::string_view meant) {
   return InvalidArgument(
       "{} is unknown; did you mean {}? Security settings are never ignored, so correct the name or "
       "remove it",
@@ -181,7 +181,7 @@ class FileReader {
       if (IsMisspelled(name, known)) meant = known;
     }
     if (meant.empty()) return absl::OkStatus();
-    return RefuseMisspelled(fmt::format("{}: the key \"{}\"", Where(key), key.Scalar()), meant);
+    return RejectMisspelled(fmt::format("{}: the key \"{}\"", Where(key), key.Scalar()), meant);
   }
 
   absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
@@ -283,7 +283,7 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
     } else if (!IsForOthers(variable)) {
       if (variable == "KVD_DRY_RUN") return InvalidArgument("KVD_DRY_RUN: use the flag --dry-run");
       if (const std::string_view meant = MisspelledSecurityFlag(flags, name); !meant.empty()) {
-        return RefuseMisspelled(variable, EnvVariableName(prefix, meant));
+        return RejectMisspelled(variable, EnvVariableName(prefix, meant));
       }
       warnings.push_back(UnknownVariable(flags, variable, name));
     }

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "base/check.h"
+#include "base/same_file.h"
 
 namespace kv {
 namespace {
@@ -116,7 +117,7 @@ void OwnedPath::Resolve(Use use) {
   if (!passes_other_user) return;
   if (!rest.empty()) user_ = directory.st_uid;
   if (user_ != 0) group_ = GroupOfOwner(directory);
-  const std::string held = "/proc/self/fd/" + std::to_string(resolved_.get());
+  const std::string held = DescriptorPath(resolved_.get());
   if (access(held.c_str(), F_OK) != 0) return;  // A chroot may have no /proc.
   name_ = held;
   for (const std::string& part : rest) name_.append("/").append(part);

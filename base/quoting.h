@@ -1,8 +1,6 @@
 // Makes text safe to show on a terminal, or to paste into a shell.
 #pragma once
 
-#include <cstddef>
-#include <cstdint>
 #include <string>
 #include <string_view>
 #include <vector>

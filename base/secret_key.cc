@@ -36,7 +36,7 @@ bool LooksRandom(std::string_view key) {
 }
 
 absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view line, size_t number) {
-  const auto refuse = [&](std::string_view why) {
+  const auto reject = [&](std::string_view why) {
     return InvalidArgument("key {} {}; generate a key with \"{}\"", number, why, kind.command);
   };
   std::string key;
@@ -48,15 +48,15 @@ absl::StatusOr<SecretKey> ParseKey(const SecretKind& kind, absl::string_view lin
       key += static_cast<char>(ParseNumber<uint8_t>({line.data() + i, 2}, 16).value_or(0));
     }
   } else if (!absl::Base64Unescape(line, &key)) {
-    return refuse("is neither base64 nor hexadecimal");
+    return reject("is neither base64 nor hexadecimal");
   }
   if (key.size() < kKeyBytes) {
-    return refuse(fmt::format("is too short ({} bytes, minimum {})", key.size(), kKeyBytes));
+    return reject(fmt::format("is too short ({} bytes, minimum {})", key.size(), kKeyBytes));
   }
   // Reject base64 without upper-case letters, because it is probably a passphrase.
   const bool looks_like_passphrase =
       !hexadecimal && std::ranges::none_of(line, absl::ascii_isupper);
-  if (looks_like_passphrase || !LooksRandom(key)) return refuse("is not random");
+  if (looks_like_passphrase || !LooksRandom(key)) return reject("is not random");
   return SecretKey{
       .id = HexOf(Derive(fmt::format("kvd {} key id:", kind.name), key)).substr(0, kIdDigits),
       .bytes = Derive(fmt::format("kvd {} key:", kind.name), key)};

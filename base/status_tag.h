@@ -39,8 +39,7 @@ inline absl::Status WithTagsOf(const absl::Status& cause, absl::Status error) {
 template <typename... Args>
 absl::Status Annotate(const absl::Status& cause, fmt::format_string<Args...> format,
                       Args&&... args) {
-  return WithTagsOf(cause,
-                    absl::Status(cause.code(), fmt::format(format, std::forward<Args>(args)...)));
+  return WithTagsOf(cause, MakeStatus(cause.code(), format, std::forward<Args>(args)...));
 }
 
 // The member rejected the request because it is temporarily unable to serve. The request had no

@@ -20,10 +20,7 @@ class LoopHandle {
     loop_ = loop;
   }
   // Waits for any Post or With call in progress.
-  void Close() {
-    MutexLock lock(mutex_);
-    loop_ = nullptr;
-  }
+  void Close() { Open(nullptr); }
   void Post(Loop::Task task) {
     MutexLock lock(mutex_);
     if (loop_ != nullptr) loop_->Post(std::move(task));

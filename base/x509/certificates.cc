@@ -73,26 +73,26 @@ std::string TakeError() {
 
 absl::StatusOr<File> ReadKeyFile(const std::string& path) {
   if (path.empty()) return File();
-  const auto refuse = [&path](std::string_view why) {
+  const auto fail = [&path](std::string_view why) {
     return InvalidArgument("cannot read {}: {}", path, why);
   };
   // Without O_NONBLOCK, opening a named pipe waits for its writer.
   const Descriptor in(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
   if (in.get() < 0 && errno == EACCES) {
-    return refuse(
+    return fail(
         fmt::format("permission denied; user {} needs read access to the file and execute access "
                     "to its parent directories",
                     UserName(geteuid())));
   }
   struct stat about{};
-  if (in.get() < 0 || fstat(in.get(), &about) != 0) return refuse(std::strerror(errno));
-  if (!S_ISREG(about.st_mode)) return refuse("it is not a regular file");
+  if (in.get() < 0 || fstat(in.get(), &about) != 0) return fail(std::strerror(errno));
+  if (!S_ISREG(about.st_mode)) return fail("it is not a regular file");
   if (about.st_size > kFileBytesMax) {
-    return refuse(fmt::format("file is larger than {} bytes", kFileBytesMax));
+    return fail(fmt::format("file is larger than {} bytes", kFileBytesMax));
   }
   File file{.path = path, .content = std::string(static_cast<size_t>(about.st_size), '\0')};
   const ssize_t got = read(in.get(), file.content.data(), file.content.size());
-  if (got < 0) return refuse(std::strerror(errno));
+  if (got < 0) return fail(std::strerror(errno));
   file.content.resize(static_cast<size_t>(got));
   return file;
 }

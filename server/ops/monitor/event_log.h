@@ -3,7 +3,6 @@
 // they matter most when the quorum is lost or a disk hangs. Does no I/O. Not thread-safe.
 #pragma once
 
-#include <cstdint>
 #include <optional>
 #include <string>
 #include <vector>

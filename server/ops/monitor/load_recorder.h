@@ -2,7 +2,6 @@
 // the metrics counters, so it adds no cost to requests. Not thread-safe.
 #pragma once
 
-#include <cstdint>
 #include <optional>
 
 #include "absl/time/time.h"

@@ -32,8 +32,9 @@ std::string EscapeForTerminal(std::string_view text) {
     }
     // Format the digits by hand, because fmt is too slow for large binary values.
     constexpr std::string_view kHex = "0123456789abcdef";
-    for (const char c : bytes)
+    for (const char c : bytes) {
       visible += {'\\', 'x', kHex[static_cast<uint8_t>(c) >> 4], kHex[c & 15]};
+    }
   }
   return visible;
 }
@@ -45,8 +46,9 @@ std::string ShellQuoted(std::string_view text) {
   };
   const absl::string_view view(text.data(), text.size());
   // Plain text needs no quotes, unless it begins with "=", which zsh expands.
-  if (!text.empty() && text[0] != '=' && std::ranges::all_of(text, is_plain))
+  if (!text.empty() && text[0] != '=' && std::ranges::all_of(text, is_plain)) {
     return std::string(text);
+  }
   // Unprintable characters need the $'...' form, in which the shell interprets backslash escapes.
   if (EscapeForTerminal(text) != text || text.find_first_of("\n\t") != std::string_view::npos) {
     return "$'" + absl::CEscape(view) + "'";

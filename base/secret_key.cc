@@ -30,8 +30,9 @@ std::string Derive(std::string_view purpose, std::string_view key) {
 // this test.
 bool LooksRandom(std::string_view key) {
   std::set<char> byte_differences;
-  for (size_t i = 1; i < key.size(); ++i)
+  for (size_t i = 1; i < key.size(); ++i) {
     byte_differences.insert(static_cast<char>(key[i] - key[i - 1]));
+  }
   return byte_differences.size() >= kKeyBytes / 2 && !std::ranges::all_of(key, absl::ascii_isprint);
 }
 

@@ -92,8 +92,9 @@ absl::StatusOr<Url> ParseUrl(std::string_view text, uint16_t port_min) {
     return absl::InvalidArgumentError("must contain only a host and a port");
   }
   const size_t colon = rest.rfind(':');
-  if (colon == std::string_view::npos || rest.ends_with(']'))
+  if (colon == std::string_view::npos || rest.ends_with(']')) {
     return absl::InvalidArgumentError("has no port");
+  }
   std::string_view host = rest.substr(0, colon);
   const std::string_view port = rest.substr(colon + 1);
   const bool bracketed = host.starts_with('[') && host.ends_with(']');

@@ -97,8 +97,9 @@ class SettingsFiles {
     const bool exists = access(path.c_str(), F_OK) == 0;
     const absl::Status error =
         exists ? absl::OkStatus() : LastError(absl::StatusCode::kUnavailable);
-    if (kv::IsTransientDiskError(error))
+    if (kv::IsTransientDiskError(error)) {
       error_ = kv::Annotate(error, "cannot access {}: {}", path, kv::Message(error));
+    }
     existed_.try_emplace(path, exists);
     return exists;
   }
@@ -121,8 +122,9 @@ class SettingsFiles {
     std::array<char, 4096> part{};
     while (text.size() <= kFileBytesMax) {
       pollfd readable{file, POLLIN, 0};
-      if (!regular && poll(&readable, 1, pipe_timeout_ms_) == 0)
+      if (!regular && poll(&readable, 1, pipe_timeout_ms_) == 0) {
         return absl::InvalidArgumentError("the pipe has no writer");
+      }
       const ssize_t bytes = read(file, part.data(), part.size());
       if (bytes < 0) return LastError(absl::StatusCode::kInvalidArgument);
       if (bytes == 0) return text;
@@ -179,9 +181,10 @@ absl::StatusOr<kv::CommandLine> Configure(const kv::ConfigSources& sources) {
   kv::StoredMembers stored{
       .has_member = sources.exists(data_dir + "/member"),
       .restored = sources.read_file(fmt::format("{}/{}", data_dir, kv::kInitialClusterFile))};
-  if (const kv::Config& config = line.config; !config.etcd_dir.empty())
+  if (const kv::Config& config = line.config; !config.etcd_dir.empty()) {
     stored.pending =
         kv::ReadPendingMembers(kv::WatchedDisk(), config.etcd_dir, config.etcd_wal_dir);
+  }
   RETURN_IF_ERROR(kv::CompleteConfig(sources, stored, line.config));
   return line;
 }
@@ -400,9 +403,10 @@ int main(int argc, char** argv) {
     kv::PinDataDirectory(line->config);
     // The data directory may have been swapped between Configure and PinDataDirectory. If files
     // have appeared or vanished since Configure looked for them, start over.
-    if (!files.ExistenceUnchanged())
+    if (!files.ExistenceUnchanged()) {
       kv::RestartProcess("the data directory changed during startup; restarting",
                          /*disk_full=*/false);
+    }
   }
   if (const absl::Status owned = CheckRootMayUseData(line->config); !owned.ok()) {
     return ReportConfigError(owned);

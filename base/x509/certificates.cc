@@ -135,8 +135,9 @@ absl::StatusOr<Chain> UseCertificate(SSL_CTX& context, const File& cert, const F
   bool used =
       SSL_CTX_use_cert_and_key(&context, chain.front().get(), private_key.get(), nullptr, 1) == 1;
   for (const Owned<X509>& each : chain) {
-    if (each != chain.front())
+    if (each != chain.front()) {
       used &= SSL_CTX_ctrl(&context, SSL_CTRL_CHAIN_CERT, 1, each.get()) == 1;
+    }
   }
   if (used) return chain;
   const int code = ERR_GET_REASON(ERR_peek_error());

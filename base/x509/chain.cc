@@ -156,8 +156,9 @@ CertificateError CheckPath(const Chain& path) {
   if (!HasGoodSignature(*path.front())) return {X509_V_ERR_CA_MD_TOO_WEAK};
   for (size_t at = 1; at < path.size(); ++at) {
     for (size_t below = 0; below < at; ++below) {
-      if (!PermitsNamesOf(*path[at], *path[below]))
+      if (!PermitsNamesOf(*path[at], *path[below])) {
         return {X509_V_ERR_PERMITTED_VIOLATION, /*in_ca=*/true};
+      }
     }
   }
   return {HasValidPolicies(path) ? X509_V_OK : X509_V_ERR_NO_EXPLICIT_POLICY};

@@ -112,9 +112,10 @@ absl::StatusOr<KeyPair> NewKeyLike(const File& private_key) {
                     PEM_write_bio_PrivateKey(private_pem.get(), key.get(), nullptr, nullptr, 0,
                                              nullptr, nullptr) == 1 &&
                     PEM_write_bio_PUBKEY(public_pem.get(), key.get()) == 1;
-  if (!made)
+  if (!made) {
     return UnknownError("OpenSSL cannot generate a key of the same type as {}: {}",
                         private_key.path, TakeError());
+  }
   return KeyPair{TakeText(private_pem.get()), TakeText(public_pem.get())};
 }
 

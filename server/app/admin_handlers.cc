@@ -78,8 +78,9 @@ void DescribeProcess(const Node* node, const PortSecurity* security,
   const MembershipStatus membership = node->membership_status();
   for (const std::string& warning : membership.warnings) status.add_warnings(warning);
   *status.mutable_disk_health() = membership.disk;
-  if (const auto hang = FindDiskHang())
+  if (const auto hang = FindDiskHang()) {
     status.add_warnings("slow disk: " + hang->text + "; check the disk");
+  }
   for (const tls::Credentials* port : {security->client(), security->peer()}) {
     const auto context = port == nullptr ? nullptr : port->context();
     if (context == nullptr || context->certificate() == nullptr) continue;

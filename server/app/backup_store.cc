@@ -61,8 +61,10 @@ absl::StatusOr<backup::Planner> OpenPlanner(ObjectStore* store, const std::strin
 // missing directories.
 std::string IdentifyFolder(const std::string& url) {
   struct stat about{};
-  if (!url.starts_with("file://") || stat(url.substr(std::strlen("file://")).c_str(), &about) != 0)
+  if (!url.starts_with("file://") ||
+      stat(url.substr(std::strlen("file://")).c_str(), &about) != 0) {
     return "";
+  }
   return fmt::format("{}:{}", about.st_dev, about.st_ino);
 }
 
@@ -76,8 +78,9 @@ absl::Status VerifyNewest(char** argv) {
   RETURN_IF_ERROR(planner.Inspect().status());
   // Check that a file:// URL still names the directory that the member saw. One check is enough:
   // now that the store has read objects, it detects on its own if the directory is replaced.
-  if (IdentifyFolder(argv[1]) != argv[5])
+  if (IdentifyFolder(argv[1]) != argv[5]) {
     return Unavailable("{} now refers to a different directory", argv[1]);
+  }
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
   ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
@@ -129,11 +132,13 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
   // This listing only checks that the backup directory hasn't been replaced. The child must not
   // write to a directory that the member's own store would reject.
   const std::string folder = IdentifyFolder(config.url);
-  if (!folder.empty())
+  if (!folder.empty()) {
     RETURN_IF_ERROR(store->List("", "", [](std::string_view, uint64_t) { return false; }));
+  }
   const std::optional<PinnedPath> pinned = ThePinnedDirectory()->ResolveForWrite(directory);
-  if (!pinned || pinned->directory == nullptr)
+  if (!pinned || pinned->directory == nullptr) {
     return Unavailable("cannot create {}: its parent or /proc is missing", directory);
+  }
   // The path of `directory` as the child sees it, through the descriptor that it inherits.
   const std::string inherited =
       DescriptorPath(kVerifierDirectory) +
@@ -157,8 +162,9 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
   }
   if (!ended) kill(child, SIGKILL);
   int wait_status = 0;
-  if (waitpid(child, &wait_status, 0) != child)
+  if (waitpid(child, &wait_status, 0) != child) {
     return absl::ErrnoToStatus(errno, "cannot wait for the verification process");
+  }
   if (!ended) return absl::CancelledError("verification took too long or used too much disk space");
   if (wait_status == 0) return absl::OkStatus();
   absl::StrReplaceAll({{inherited, directory}}, &text);

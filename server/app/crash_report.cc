@@ -64,8 +64,9 @@ class CrashLine {
     Dl_info symbol{};
     link_map* file = nullptr;
     // dladdr1 takes the dynamic loader's lock. On a deadlock, OnCrash's alarm ends the process.
-    if (dladdr1(code, &symbol, reinterpret_cast<void**>(&file), RTLD_DL_LINKMAP) == 0)
+    if (dladdr1(code, &symbol, reinterpret_cast<void**>(&file), RTLD_DL_LINKMAP) == 0) {
       return Append(" ?");
+    }
     const std::string_view path = file->l_name;
     Append(" {:.40}+{:#x}", path.empty() ? "kvd" : path.substr(path.rfind('/') + 1),
            reinterpret_cast<uintptr_t>(code) - file->l_addr);
@@ -130,8 +131,9 @@ void OnCrash(int number, siginfo_t* info, void*) {
                  sigabbrev_np(number), api::kKvdVersion, api::kCommit, api::kArchitecture,
                  thread.data());
   // An si_code of 0 or less means that the signal came from kill() or a similar call.
-  if (info->si_code <= 0 && info->si_pid != getpid())
+  if (info->si_code <= 0 && info->si_pid != getpid()) {
     summary.Append("the signal was sent by another process; ");
+  }
   summary.Append("see 'A member crashes' in docs/operate/troubleshooting.md");
   summary.Write();
 

@@ -46,8 +46,9 @@ void RestartIfDirectoryIsLost() {
 }
 
 void RememberDataDirectory(const Config& config) {
-  if (const auto lock = ThePinnedDirectory()->ResolveForWrite(config.data_dir + "/LOCK"))
+  if (const auto lock = ThePinnedDirectory()->ResolveForWrite(config.data_dir + "/LOCK")) {
     RecordDirectoryInUse(DirectoryId(lock->path));
+  }
 }
 
 DirectoryWatch::DirectoryWatch(const Config& config)
@@ -56,8 +57,9 @@ DirectoryWatch::DirectoryWatch(const Config& config)
 
 std::string DirectoryWatch::DescribeWait() const {
   if (ThePinnedDirectory()->HasData()) {
-    if (!was_abandoned_)
+    if (!was_abandoned_) {
       return fmt::format("waiting until the new files in {} have stopped changing", root_);
+    }
     return fmt::format(
         "waiting for the data in {}: it now contains outdated files that kvd used before switching "
         "to another directory, which happens when a volume is unmounted. Mount the volume again, "

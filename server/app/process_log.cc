@@ -184,8 +184,9 @@ absl::StatusOr<LogOutput> OpenLogOutput(std::string_view flag, const std::string
   if (name == "stdout") return DescriptorOutput(STDOUT_FILENO);
   LogOutput output = FileOutput{name};
   // Never rotate a device such as /dev/stdout, because rotation renames the file.
-  if (config.rotation && !name.starts_with("/dev/"))
+  if (config.rotation && !name.starts_with("/dev/")) {
     output = RotatingOutput{name, *config.rotation};
+  }
   std::string error;
   output("", error);  // An empty write opens the file.
   if (error.empty()) return output;
@@ -278,8 +279,9 @@ void LineWriter::WriteQueued() {
   }
   // Write a report of earlier failed writes, then the queued lines, then a report of dropped lines.
   std::string text = ends_mid_line_ ? "\n" : "";
-  if (unreported_losses_ > 0)
+  if (unreported_losses_ > 0) {
     text += Report(unreported_losses_, fmt::format("could not be written: {}", lost_reason_));
+  }
   const size_t report_bytes = text.size();
   text += lines;
   if (dropped > 0) text += Report(dropped, "were dropped because the log output was blocked");

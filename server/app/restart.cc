@@ -59,8 +59,9 @@ std::vector<std::string> NextEnvironment(bool disk_full) {
   const bool had_data = directory.HasData() || MustAwaitData();
   const bool changed = directory.FindChange() || directory.WasEmptied();
   std::vector<std::string> variables;
-  for (char** variable = environ; *variable != nullptr; ++variable)
+  for (char** variable = environ; *variable != nullptr; ++variable) {
     variables.emplace_back(*variable);
+  }
   for (const auto& [name, is_set] :
        {std::pair<std::string, bool>{kDiskFullVariable, disk_full && !changed},
         {kDirectoryChangedVariable, changed},
@@ -111,8 +112,9 @@ void RestartProcess(std::string_view reason, bool disk_full) {
   const std::scoped_lock lock(restart_mutex);
   PassOnDirectoryInUse(environment);
   spdlog::warn("{}", reason);
-  if (status_instead_of_restart)
+  if (status_instead_of_restart) {
     spdlog::info("stopped instead of restarting, because a shutdown was in progress");
+  }
   FlushProcessLog();
   if (status_instead_of_restart) std::_Exit(*status_instead_of_restart);
   std::vector<std::string> arguments;

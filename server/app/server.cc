@@ -341,8 +341,9 @@ absl::Status Server::Start() {
   RETURN_IF_ERROR(api::ReserveListenUrls(options_.http.listen_urls));
   RETURN_IF_ERROR(admin_.Start());
   if (const absl::Status peer = api::CheckListenUrls(UrlStrings(config_.listen_peer_urls));
-      !peer.ok())
+      !peer.ok()) {
     return MakeStatus(peer.code(), "peer port: {}", Message(peer));
+  }
   if (config_.tracing.enabled && config_.tracing.collector) {
     spans_ = std::make_unique<tracing::SpanExporter>(
         tracing::SpanExporter::Parts{&runtime_, &metrics_, std::make_unique<TcpTransport>(),
@@ -390,8 +391,9 @@ void Server::OpenWaitingPort() {
       &runtime_, &metrics_, MakeHandlers(), [this] { return Waits(); }, config_.services.auth,
       config_.services.audit);
   const absl::Status status = waiting_port_->Start(options_.http);
-  if (!status.ok())
+  if (!status.ok()) {
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));
+  }
 }
 
 void Server::OnStarted(absl::Status status) {

@@ -50,8 +50,9 @@ void TlsEnforcer::Tick() {
     PeerRequest& request = requests[id];
     request.body = std::to_string(id);
     // Use the TLS form of each URL, so that the call cannot fall back to plaintext.
-    for (const std::string& url : record->peer_urls)
+    for (const std::string& url : record->peer_urls) {
       request.urls.push_back(ParseUrlOrSocket(url).value_or(Url()).WithTls(true).Text());
+    }
   }
   polling_ = true;
   PollPeers(parts_.network, parts_.loop, kTlsCheckCall, requests, kTlsCheckTimeout,

@@ -96,8 +96,9 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
   config.backup.options.restores_automatically =
       config.node.restore.on_total_loss == OnTotalLoss::kRestore;
   if (backup.url.empty()) {
-    if (config.node.restore.on_total_loss == OnTotalLoss::kRestore)
+    if (config.node.restore.on_total_loss == OnTotalLoss::kRestore) {
       return InvalidArgument("--bootstrap-on-total-loss=restore requires --backup-url");
+    }
     if (backup.key_file.empty() || restores_from_url) return absl::OkStatus();
     return InvalidArgument(
         "--backup-key-file requires --backup-url; without it, nothing is backed up");

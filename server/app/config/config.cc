@@ -207,8 +207,9 @@ absl::Status FillDataDirectory(const ConfigSources& sources, Config& config) {
   std::string dir(WithoutTrailingSlashes(config.data_dir));
   // Strip a trailing "/.". Given "d/.", kvd would create the parent "d", and then conclude that
   // someone else had created the data directory.
-  while (dir.ends_with("/."))
+  while (dir.ends_with("/.")) {
     dir = std::string(WithoutTrailingSlashes(dir.substr(0, dir.size() - 1)));
+  }
   if (dir.empty()) {
     dir = config.name + (config.as_etcd ? ".etcd" : ".kvd");
     // The default directory depends on whether the binary is named kvd or etcd. Don't silently
@@ -248,13 +249,15 @@ absl::Status UsePendingMembers(std::string_view text, Config& config) {
     return absl::OkStatus();
   }
   auto self = std::ranges::find(members, config.name, &ListedMember::name);
-  if (self == members.end())
+  if (self == members.end()) {
     self = std::ranges::find(members, config.initial_advertise_peer_urls, &ListedMember::peer_urls);
+  }
   if (self == members.end()) {
     return InvalidArgument("{}, but --name={}; set --name to one of them", found, config.name);
   }
-  if (!config.initial_cluster.empty() && config.initial_cluster != members)
+  if (!config.initial_cluster.empty() && config.initial_cluster != members) {
     config.warnings.push_back(found + ", which overrides --initial-cluster");
+  }
   config.name = self->name;
   config.initial_advertise_peer_urls = self->peer_urls;
   config.initial_cluster = std::move(members);
@@ -268,8 +271,9 @@ absl::Status FillRestoredList(const StoredMembers& stored, Config& config) {
   if (config.discovery.on() || config.initial_cluster.size() > 1) return absl::OkStatus();
   const std::string path = fmt::format("{}/{}", config.data_dir, kInitialClusterFile);
   const absl::StatusOr<std::string>& text = stored.restored;
-  if (IsTransientDiskError(text.status()))
+  if (IsTransientDiskError(text.status())) {
     return Annotate(text.status(), "cannot read {}: {}", path, Message(text.status()));
+  }
   if (!text.ok()) return absl::OkStatus();
   std::vector<ListedMember> restored;
   if (const absl::Status read = ReadMemberList(*text, restored); !read.ok()) {
@@ -315,17 +319,20 @@ absl::Status FillMember(const ConfigSources& sources, Config& config) {
 absl::Status FillDefaults(const ConfigSources& sources, Config& config) {
   FillLimits(sources, config);
   ShareMemory(config);
-  if (config.listen_client_urls.empty())
+  if (config.listen_client_urls.empty()) {
     config.listen_client_urls = {{"localhost", 2379, DefaultScheme(config.client_tls)}};
+  }
   const bool listens_by_default = config.listen_peer_urls.empty();
-  if (listens_by_default)
+  if (listens_by_default) {
     config.listen_peer_urls = {{"localhost", 2380, DefaultScheme(config.peer_tls)}};
+  }
   if (config.advertise_client_urls.empty()) {
     config.advertise_client_urls =
         DeriveUrls(sources, "--advertise-client-urls", config.listen_client_urls, config);
   }
-  for (const Url& url : config.advertise_client_urls)
+  for (const Url& url : config.advertise_client_urls) {
     config.services.http.own_hosts.push_back(url.host);
+  }
   if (config.initial_advertise_peer_urls.empty()) {
     config.initial_advertise_peer_urls = DerivePeerUrls(sources, listens_by_default, config);
   }
@@ -593,8 +600,9 @@ void DeriveOptions(Config& config) {
   if (spans.instance_id.empty()) spans.instance_id = config.name;
   node.member.name = config.name;
   node.storage.data_dir = config.data_dir;
-  if (!config.etcd_dir.empty())
+  if (!config.etcd_dir.empty()) {
     node.storage.etcd = std::make_shared<EtcdDirectory>(config.etcd_dir, config.etcd_wal_dir);
+  }
   node.member.version = api::kKvdVersion;
   node.member.peer_urls = UrlStrings(config.initial_advertise_peer_urls);
   node.member.client_urls = UrlStrings(config.advertise_client_urls);

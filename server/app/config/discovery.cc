@@ -102,8 +102,9 @@ absl::Status ReadKubernetesName(std::string_view text, std::string& target) {
                             text.back() != '-' && std::ranges::all_of(text, [](char c) {
                               return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-';
                             });
-  if (!is_dns_label)
+  if (!is_dns_label) {
     return InvalidArgument("must be a Kubernetes name: 1 to 63 characters of a-z, 0-9 and -");
+  }
   target = text;
   return absl::OkStatus();
 }
@@ -228,8 +229,10 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     // Release 0.1.0 named such a member after its host. The name chosen below may differ, so keep
     // using the old default data directory if it exists.
     const std::string host_data_dir = sources.host_name + ".kvd";
-    if ((slot != nullptr || !all_local) && config.data_dir.empty() && sources.exists(host_data_dir))
+    if ((slot != nullptr || !all_local) && config.data_dir.empty() &&
+        sources.exists(host_data_dir)) {
       config.data_dir = host_data_dir;
+    }
   }
   if (slot != nullptr) {
     const Url url = slot->peer_urls.front();
@@ -430,8 +433,9 @@ void DeriveDiscovery(Config& config) {
       node.restore.on_total_loss == OnTotalLoss::kDefault && config.backup.url.empty();
   node.membership.follows_desired_count =
       !settings.statefulset.empty() && settings.desired_from != DiscoveryConfig::DesiredFrom::kNone;
-  if (node.membership.follows_desired_count)
+  if (node.membership.follows_desired_count) {
     config.stop.ordinal = cluster::PodOrdinal(settings.statefulset, config.name);
+  }
 }
 
 }  // namespace kv

@@ -51,8 +51,9 @@ Flags RemovedFlags(Config& config) {
   // A --memory-limit-fraction below today's default of 50% can't be ignored: kvd would use more
   // memory than the user allowed, and the container could be killed.
   const auto uses_no_more_memory = [&config](std::string_view value) {
-    if (config.memory_bytes != 0 || config.memory_limit_bytes == 0)
+    if (config.memory_bytes != 0 || config.memory_limit_bytes == 0) {
       return true;  // The fraction had no effect with --memory-bytes or without a memory limit.
+    }
     double fraction = 0;
     return absl::SimpleAtod(std::string(value), &fraction) && fraction >= 0.5;
   };

@@ -59,8 +59,9 @@ FlagResult ReadCipherSuites(std::string_view text, Config& config) {
   }
   if (for_tls12) return absl::OkStatus();
   // No listed suite is for TLS 1.2. Disable TLS 1.2 instead of using its default suites.
-  if (protocol.max == tls::Version::kTls12)
+  if (protocol.max == tls::Version::kTls12) {
     return InvalidArgument("has no usable suite for TLS 1.2");
+  }
   protocol.min = tls::Version::kTls13;
   return Adjusted("has no usable suite for TLS 1.2, so only TLS 1.3 is enabled");
 }
@@ -127,8 +128,9 @@ absl::Status CheckSchemes(Config& config) {
 // Reads "simple" or "jwt,OPTION=VALUE,…".
 FlagResult ReadTokenKind(std::string_view text, Config& config) {
   if (text.empty() || text == "simple" || text.starts_with("simple,")) return absl::OkStatus();
-  if (!text.starts_with("jwt,"))
+  if (!text.starts_with("jwt,")) {
     return InvalidArgument("must be simple or jwt,sign-method=…,priv-key=FILE");
+  }
   auth::JwtSettings& jwt = config.services.auth.jwt.emplace();
   FlagResult adjusted;  // Only the first warning is reported.
   for (const std::string& option : Split(text.substr(4), ',')) {

@@ -175,8 +175,9 @@ std::string HowToReplaceMember(const raft::Members& members, const MemberStatus&
     return each.standby() && Answers(each) && each.disk_health().damage().empty() &&
            PercentOfOwnLimit(each) < 100;
   };
-  if (member.voter() && std::ranges::any_of(cluster.members(), is_usable_standby))
+  if (member.voter() && std::ranges::any_of(cluster.members(), is_usable_standby)) {
     step += fmt::format(" To promote a standby in its place, {}.", remove);
+  }
   return step;
 }
 
@@ -185,8 +186,9 @@ void AddDown(const raft::Members& members, const MemberStatus& member, Cluster& 
   std::string step = fmt::format(
       "Start the member. If it is running, check its log and that {} can reach its peer port.",
       asking == nullptr ? "this member" : asking->name());
-  if (cluster.spare_voters() == 0 && !member.standby())
+  if (cluster.spare_voters() == 0 && !member.standby()) {
     step.insert(0, "If one more voter fails, writes stop. ");
+  }
   if (IsConnected(member, cluster)) {
     step += " It is still replicating, so it may just be starting, moving or overloaded.";
   } else if (cluster.spare_voters() >= 0) {  // Only a quorum can replace the member.
@@ -343,8 +345,9 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
         "Replace the certificate files. kvd reloads them without a restart.");
   }
   for (const std::string& warning : member.warnings()) {
-    if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk"))
+    if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk")) {
       continue;  // Already reported above.
+    }
     AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
   }
 }
@@ -477,8 +480,9 @@ void CheckLists(Cluster& cluster) {
     if (names.size() != CountListed(list)) continue;
     check("--initial-cluster", names.size(), names, "Give them `--initial-cluster-state=existing`");
   }
-  for (const auto& [list, names] : lists)
+  for (const auto& [list, names] : lists) {
     check("--join", CountListed(list), names, "List all voters and learners in `--join`");
+  }
   if (lists.size() < 2) return;
   std::vector<std::string> parts;
   for (const auto& [list, names] : lists) {

@@ -35,15 +35,18 @@ bool EventLog::Observe(Facts facts) {
   const Facts before = std::exchange(*facts_, std::move(facts));
   ObserveLeader(before);
   // A member that has just joined replays older membership changes. Don't report those as new.
-  if (facts_->members != before.members && before.members.IsMember(self_))
+  if (facts_->members != before.members && before.members.IsMember(self_)) {
     ObserveMembers(before.members);
+  }
   for (const RaisedAlarm& alarm : facts_->maintenance.alarms()) {
-    if (!HasAlarm(before.maintenance, alarm.type(), alarm.member_id()))
+    if (!HasAlarm(before.maintenance, alarm.type(), alarm.member_id())) {
       ObserveAlarm(alarm, /*raised=*/true);
+    }
   }
   for (const RaisedAlarm& alarm : before.maintenance.alarms()) {
-    if (!HasAlarm(facts_->maintenance, alarm.type(), alarm.member_id()))
+    if (!HasAlarm(facts_->maintenance, alarm.type(), alarm.member_id())) {
       ObserveAlarm(alarm, /*raised=*/false);
+    }
   }
   ObserveDisk(before.disk);
   return std::exchange(has_new_event_, false);

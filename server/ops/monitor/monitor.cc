@@ -97,8 +97,9 @@ void AddLongRequest(const Entry& entry, MemberStatus& status) {
 void Monitor::Start(MonitoredServices services) {
   services_ = std::move(services);
   const uint64_t cluster_id = parts_.replica->cluster_id();
-  if (const auto restore = RestoreRecord::Read(parts_.store->Latest(), cluster_id))
+  if (const auto restore = RestoreRecord::Read(parts_.store->Latest(), cluster_id)) {
     events_.RecordRestore(*restore);
+  }
   handle_->Open(loop_.get());
   loop_->Post([this] { RecordLoad(); });
   if (parts_.network != nullptr) {
@@ -163,8 +164,9 @@ void Monitor::AskOthers(Query* query, const absl::StatusOr<std::string>& own_rep
   ReportRequest request;
   request.set_activity(query->activity);
   PeerRequests requests;
-  if (parts_.network != nullptr)
+  if (parts_.network != nullptr) {
     requests = RequestsToOthers(members, IdsOf(*parts_.replica), request);
+  }
   PollPeers(parts_.network, handle_, kReportCall, requests, kReportTimeout,
             [this, query, members, own_report](PeerAnswers answers) {
               answers.emplace(parts_.replica->id(), own_report);
@@ -265,8 +267,9 @@ void Monitor::AnswerCallers(Query& query) const {
 
 void Monitor::Serve(const std::string& request, absl::Duration, PeerCompletion caller) {
   const auto parsed = ParseForward<ReportRequest>(request, IdsOf(*parts_.replica));
-  if (!parsed)
+  if (!parsed) {
     return caller.Answer(absl::UnavailableError("another member answers at its address"));
+  }
   if (parts_.store->members().IsRemoved(parsed->header().from_member_id())) {
     return caller.Answer(NotServed());
   }
@@ -390,8 +393,9 @@ void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
   KnownEvents own;
   *own.mutable_events() = events_.List();
   for (const auto& [id, request] : RequestsToOthers(members, IdsOf(*parts_.replica), own)) {
-    for (const std::string& url : request.urls)
+    for (const std::string& url : request.urls) {
       parts_.network->Call(url, kEventsCall, request.body, kReportTimeout, OnLoop(handle_, merge));
+    }
   }
 }
 

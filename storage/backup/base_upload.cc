@@ -48,7 +48,7 @@ absl::StatusOr<bool> BaseUpload::Step() {
   }
   ASSIGN_OR_RETURN(const std::vector<Base> bases, repository_.ListBases());
   if (!bases.empty() && bases.back().serial >= base_.serial) {
-    return absl::AbortedError("another member has made a base meanwhile");
+    return absl::AbortedError("another member created a base first");
   }
   RETURN_IF_ERROR(repository_.Put(base_.Name(), manifest_.Encode()));
   return true;

@@ -28,7 +28,7 @@ struct Inspector {
   absl::Status CheckNotCorrupt(const std::string& name) {
     if (!IsKnownCorrupt(name)) return absl::OkStatus();
     if (std::ranges::count(result.corrupt, name) == 0) result.corrupt.push_back(name);
-    return CorruptObject(repository.UrlOf(name), "has failed a verification");
+    return CorruptObject(repository.UrlOf(name), "failed verification");
   }
   // Whether a file that `head` lists as corrupt now reads back correctly. Doesn't reread a file
   // that this inventory has already found to be corrupt.

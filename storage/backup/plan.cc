@@ -107,8 +107,8 @@ void Planner::IgnoreForged(Index authenticated_through) {
   const auto fails_authentication = [this](const auto& object) {
     const absl::Status read = repository_.Authenticate(object.Name());
     if (IsUnreadable(read) && ignored_.size() < kIgnoredMessagesMax) {
-      ignored_.push_back(
-          fmt::format("{}; it is ignored, with any writes that only it has", Message(read)));
+      ignored_.push_back(fmt::format(
+          "{}; ignoring it, including any writes that no other object contains", Message(read)));
     }
     return IsUnreadable(read);
   };
@@ -179,10 +179,10 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
   parts.push_back(chains.empty()
                       ? fmt::format("{} has no usable base, so nothing can be restored",
                                     repository_.UrlOf(kBasesFolder))
-                      : fmt::format("the backup is good {}", fmt::join(ranges, ", and ")));
+                      : fmt::format("the backup is restorable {}", fmt::join(ranges, ", and ")));
   if (!chains.empty() &&
       (!head_result_.head || chains.back().end.index < head_result_.head->last.index)) {
-    parts.push_back(fmt::format("to restore its newest good state, use --to-revision={}",
+    parts.push_back(fmt::format("to restore the latest intact state, use --to-revision={}",
                                 chains.back().end.revision));
   }
   return MakeStatus(absl::StatusCode::kOutOfRange, "{}", fmt::join(parts, "; "));
@@ -199,7 +199,7 @@ absl::Status Planner::CheckComplete() const {
     if (segment.to.index > end) missing = std::min(missing, segment.from.index);
   }
   return OutOfRange(
-      fmt::format("the object {}_* is missing: no object has the log entries {} to {}",
+      fmt::format("the object {}_* is missing: no object contains log entries {} to {}",
                   repository_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
 }
 
@@ -241,9 +241,9 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
   }
   if (places.size() == 1) return points.back();
   return MakeStatus(absl::StatusCode::kOutOfRange,
-                    "the time {} is ambiguous, because a clock of the cluster went back: it "
-                    "belongs to {}; use --to-revision",
-                    TimeText(time), fmt::join(places, " and to "));
+                    "the time {} is ambiguous because a clock in the cluster went backward: it "
+                    "matches {}; use --to-revision",
+                    TimeText(time), fmt::join(places, " and "));
 }
 
 absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Revision revision) {
@@ -256,7 +256,7 @@ absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Re
     ASSIGN_OR_RETURN(const Point point, Search(*segment, start, is_before));
     if (point.revision == revision) return point;
     return MakeStatus(absl::StatusCode::kOutOfRange,
-                      "revision {} cannot be restored, because it is in the middle of a log entry "
+                      "revision {} cannot be restored because it is in the middle of a log entry "
                       "that expired several leases; use --to-revision={}",
                       revision, point.revision);
   }

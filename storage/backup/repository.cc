@@ -69,7 +69,7 @@ void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repositor
   }
   if (kept.empty()) return;
   for (const uint64_t id : forged)
-    warn(fmt::format("ignoring {}: it is forged, renamed or destroyed", store.UrlOf(FolderOf(id))));
+    warn(fmt::format("ignoring {}: it is forged, renamed or corrupt", store.UrlOf(FolderOf(id))));
   ids = std::move(kept);
 }
 
@@ -81,8 +81,7 @@ absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {
     return true;
   }));
   if (!ids.empty()) return ids;
-  return NotFound("there is no backup under {}; use the URL that the cluster has as --backup-url",
-                  store.UrlOf(""));
+  return NotFound("no backup found under {}; use the cluster's --backup-url", store.UrlOf(""));
 }
 
 std::string DescribeFork(const std::vector<uint64_t>& timelines) {
@@ -118,8 +117,8 @@ absl::StatusOr<Repository> Repository::Find(ObjectStore* store, uint64_t cluster
   }
   // Do not default to the newest backup, because its cluster may be empty and created by accident.
   return FailedPrecondition(
-      "{} has backups of several clusters: {:x}; compare them with \"kvctl backup list\", and name "
-      "one with --cluster-id (kvd: --restore-cluster-id)",
+      "{} has backups of several clusters: {:x}; compare them with \"kvctl backup list\", and "
+      "select one with --cluster-id (kvd: --restore-cluster-id)",
       store->UrlOf(""), fmt::join(ids, ", "));
 }
 
@@ -178,8 +177,8 @@ absl::StatusOr<Repository::HeadResult> Repository::ReadHead() const {
   if (!head)
     return HeadResult{std::nullopt,
                       CorruptObject(url,
-                                    "is damaged, foreign, or of another kvd release (for a backup "
-                                    "from before 0.3.0, go through kvd 0.3.0 first)")};
+                                    "is corrupt, not a kvd object, or from another kvd release "
+                                    "(restore a backup from before 0.3.0 with kvd 0.3.0 first)")};
   const absl::Status authentic = keys_.Open(
       folder_ + plain, url,
       [&](const ObjectStore::Sink& sink) { return sink(bytes.substr(plain.size())); },
@@ -205,7 +204,7 @@ absl::StatusOr<std::string> Repository::ReadSegment(const Segment& segment) cons
   std::string entries(bytes <= kSegmentBytesMax ? bytes : 0, '\0');
   if (ZSTD_decompress(entries.data(), entries.size(), packed.data(), packed.size()) != bytes ||
       !AgreeWithName(entries, segment)) {
-    return CorruptObject(UrlOf(name), "does not have the log entries that its name promises");
+    return CorruptObject(UrlOf(name), "does not contain the log entries that its name indicates");
   }
   return entries;
 }
@@ -232,7 +231,7 @@ absl::StatusOr<std::vector<Object>> Repository::ListAs(const std::string& folder
       if constexpr (std::is_same_v<Object, Segment>) object->stored_bytes = bytes;
       objects.push_back(*object);
     } else if (warn_ && !name.ends_with(".tmp")) {
-      warn_(fmt::format("ignoring the foreign object {} in {}", QuoteForLog(name), UrlOf(folder)));
+      warn_(fmt::format("ignoring unrecognized object {} in {}", QuoteForLog(name), UrlOf(folder)));
     }
     return true;
   };

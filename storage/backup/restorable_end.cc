@@ -16,7 +16,7 @@ absl::StatusOr<RestorableEnd> FindEndAfter(const Repository& repository, const B
                                            const Repository::Files& files,
                                            const std::vector<std::string>& corrupt) {
   if (std::ranges::count(corrupt, base.Name()) > 0) {
-    return CorruptObject(repository.UrlOf(base.Name()), "has failed a verification");
+    return CorruptObject(repository.UrlOf(base.Name()), "failed verification");
   }
   ASSIGN_OR_RETURN(const BaseManifest manifest, repository.ReadManifest(base));
   RETURN_IF_ERROR(repository.CheckFiles(manifest, files));

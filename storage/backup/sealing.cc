@@ -54,7 +54,7 @@ absl::Status CorruptObject(std::string_view url, std::string_view how) {
 }
 
 Keyring::Keyring() : keys_{{std::string(kNoKey), std::string(crypto_kdf_KEYBYTES, '\0')}} {
-  KV_CHECK(sodium_init() >= 0, "libsodium cannot start");
+  KV_CHECK(sodium_init() >= 0, "cannot initialize libsodium");
 }
 
 absl::StatusOr<Keyring> Keyring::Parse(std::string_view text) {
@@ -68,8 +68,7 @@ absl::StatusOr<Keyring> Keyring::Read(rocksdb::Env* env, const std::string& path
   // Catch a user who passed the key instead of a path, so that the error below can't print the key.
   if (!FileExists(env, path).value_or(false) && path.find('/') == std::string::npos &&
       Parse(path).ok()) {
-    return absl::InvalidArgumentError(
-        "the key file must be the name of a file, not the key itself");
+    return absl::InvalidArgumentError("expected the path of a key file, not the key itself");
   }
   constexpr size_t kFileBytesMax = 64 << 10;
   const absl::StatusOr<std::string> text = InputFile(env, path).Take(kFileBytesMax);
@@ -120,7 +119,8 @@ absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
                                                std::string_view url) const {
   const absl::StatusOr<Record> record = DecodeRecord(header, kSealKind, url);
   if (!record.ok()) {
-    return CorruptObject(url, "has an unknown header: it is damaged, foreign, or of a newer kvd");
+    return CorruptObject(
+        url, "has an unknown header: it is corrupt, not a kvd object, or from a newer kvd release");
   }
   const auto key = std::ranges::find(keys_, record->body, &SecretKey::id);
   if (key != keys_.end()) return &*key;
@@ -128,15 +128,15 @@ absl::StatusOr<const SecretKey*> Keyring::Find(std::string_view header,
   // object, because anybody can forge an unencrypted one.
   if (record->body == kNoKey) {
     return OtherKeyError(url,
-                         "is not encrypted, so the key cannot authenticate it; if the cluster had "
-                         "no key then, leave out the key file");
+                         "is not encrypted, so it cannot be authenticated; if the cluster had no "
+                         "key at the time, omit the key file");
   }
   return OtherKeyError(
       url,
-      fmt::format("is encrypted with the key {:016x}; {}",
+      fmt::format("is encrypted with key {:016x}; {}",
                   ParseNumber<uint64_t>(record->body, 16).value_or(0),
-                  encrypts() ? "the key file does not have that key, so add it as a further line"
-                             : "name the key file that the cluster had"));
+                  encrypts() ? "the key file does not contain that key, so add it on a new line"
+                             : "specify the key file that the cluster used"));
 }
 
 absl::Status Keyring::Open(std::string_view name, std::string_view url, const Reader& read,
@@ -149,7 +149,8 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
     if (crypto_secretstream_xchacha20poly1305_pull(&*state, Out(plain), nullptr, &tag, In(block),
                                                    block.size(), In(name), name.size()) != 0 ||
         tag != expected_tag) {
-      return CorruptObject(url, "is damaged: it was changed, cut off, or copied from another name");
+      return CorruptObject(url,
+                           "is corrupt: it was modified, truncated, or copied from another name");
     }
     return content(plain);
   };
@@ -174,7 +175,7 @@ absl::Status Keyring::Open(std::string_view name, std::string_view url, const Re
     }
   };
   RETURN_IF_ERROR(read(take));
-  if (!state || block.size() < kTagBytes) return CorruptObject(url, "is cut off");
+  if (!state || block.size() < kTagBytes) return CorruptObject(url, "is truncated");
   return open_block(kLastBlock);
 }
 

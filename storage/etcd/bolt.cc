@@ -116,8 +116,8 @@ absl::StatusOr<std::optional<BoltReader>> BoltReader::Open(rocksdb::Env* env,
   if (!found) return std::nullopt;
   if (reader.pages_ > file_bytes / reader.page_bytes_) {
     return DataLoss(
-        "{} is cut off: it has {} bytes, but its meta page announces {} pages of {} bytes; copy or "
-        "save it again",
+        "{} is truncated: it has {} bytes, but its meta page specifies {} pages of {} bytes; copy "
+        "or save it again",
         path, file_bytes, reader.pages_, reader.page_bytes_);
   }
   return reader;
@@ -150,13 +150,13 @@ absl::StatusOr<std::string> BoltReader::Read(uint64_t offset, uint64_t bytes) co
   rocksdb::Slice read;
   const rocksdb::Status status = file_->Read(offset, bytes, &read, buffer.data());
   if (!status.ok()) return FromRocks(status, fmt::format("cannot read {}", path_));
-  if (read.size() != bytes) return Corrupt("the file became shorter during the read");
+  if (read.size() != bytes) return Corrupt("the file was truncated while being read");
   return read.data() == buffer.data() ? std::move(buffer) : read.ToString();
 }
 
 absl::Status BoltReader::Corrupt(std::string_view how) const {
   return DataLoss(
-      "{} is damaged at page {}: {}; use another backup, or the file of another member of etcd",
+      "{} is corrupt at page {}: {}; use another snapshot, or another etcd member's database",
       path_, current_page_, how);
 }
 
@@ -177,7 +177,7 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
   uint64_t found_in = 0;
   const auto find = [&](std::string_view key, std::string_view value, uint32_t flags) {
     if (key != bucket) return absl::OkStatus();
-    if (flags != kBucketRow) return Corrupt(fmt::format("\"{}\" is no bucket", bucket));
+    if (flags != kBucketRow) return Corrupt(fmt::format("\"{}\" is not a bucket", bucket));
     found = value;
     found_in = current_page_;
     return absl::OkStatus();
@@ -204,14 +204,14 @@ absl::StatusOr<bool> BoltReader::Visit(std::string_view bucket, Visitor visit) {
 absl::StatusOr<std::string> BoltReader::ReadPage(uint64_t id, Traversal& traversal) {
   // Pages 0 and 1 are the meta pages.
   if (id < 2 || id >= pages_) {
-    return Corrupt(fmt::format("it refers to page {}, which is no page with data", id));
+    return Corrupt(fmt::format("it refers to page {}, which is not a data page", id));
   }
   current_page_ = id;
   ASSIGN_OR_RETURN(std::string page, Read(id * page_bytes_, page_bytes_));
   const PageHeader header = DecodePageHeader(page);
-  if (header.id != id) return Corrupt(fmt::format("its header has the number {}", header.id));
+  if (header.id != id) return Corrupt(fmt::format("its header has page number {}", header.id));
   const uint64_t pages = uint64_t{header.overflow} + 1;
-  if (pages > pages_ - id) return Corrupt("it reaches beyond the end of the file");
+  if (pages > pages_ - id) return Corrupt("it extends past the end of the file");
   if (pages > traversal.pages_left) return Corrupt("the tree contains a page twice");
   traversal.pages_left -= pages;
   const uint64_t bytes_max = header.kind == kLeafPage ? kLeafBytesMax : kBranchBytesMax;
@@ -234,7 +234,7 @@ absl::Status BoltReader::VisitPage(uint64_t id, int depth, Traversal& traversal)
     current_page_ = id;
     elements.U64();  // Skip the location of the child's first key. A full scan does not need it.
     const uint64_t child = elements.U64();
-    if (!elements.ok()) return Corrupt("its elements reach beyond its end");
+    if (!elements.ok()) return Corrupt("its elements extend past the end of the page");
     RETURN_IF_ERROR(VisitPage(child, depth + 1, traversal));
   }
   return absl::OkStatus();
@@ -247,7 +247,7 @@ absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) 
   }
   // Reject overlapping rows, or a small hostile file could expand to any amount of data.
   uint64_t used = kPageHeaderBytes + header.count * kElementBytes;
-  if (used > page.size()) return Corrupt("its elements reach beyond its end");
+  if (used > page.size()) return Corrupt("its elements extend past the end of the page");
   std::string_view previous = traversal.last_key;
   for (uint64_t i = 0; i < header.count; ++i) {
     const uint64_t element = kPageHeaderBytes + i * kElementBytes;
@@ -257,11 +257,11 @@ absl::Status BoltReader::VisitLeaf(std::string_view page, Traversal& traversal) 
     const uint64_t key_bytes = in.U32();
     const uint64_t value_bytes = in.U32();
     if (begin < used || begin + key_bytes + value_bytes > page.size()) {
-      return Corrupt(fmt::format("its row {} is outside of its place", i));
+      return Corrupt(fmt::format("row {} is out of bounds", i));
     }
     used = begin + key_bytes + value_bytes;
     const std::string_view key = page.substr(begin, key_bytes);
-    if (key <= previous) return Corrupt(fmt::format("the key of its row {} is out of order", i));
+    if (key <= previous) return Corrupt(fmt::format("the key of row {} is out of order", i));
     previous = key;
     RETURN_IF_ERROR(traversal.visit(key, page.substr(begin + key_bytes, value_bytes), flags));
   }

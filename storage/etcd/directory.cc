@@ -68,7 +68,7 @@ absl::StatusOr<Descriptor> LockAgainst(std::string_view other, const std::string
 
 absl::StatusOr<EtcdReader> OpenDatabaseIn(rocksdb::Env* env, const std::string& dir) {
   ASSIGN_OR_RETURN(std::optional<EtcdReader> reader, EtcdReader::Open(env, dir + kEtcdDatabase));
-  if (!reader) return absl::DataLossError(dir + kEtcdDatabase + " is damaged");
+  if (!reader) return absl::DataLossError(dir + kEtcdDatabase + " is corrupt");
   return *std::move(reader);
 }
 
@@ -79,7 +79,7 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
                    CountFiles(env, dir, {kKvdFiles, "/member/log", kEtcdSnapAside}));
   if (kvd_files > 0) {
     return AlreadyExists(
-        "{0}/member has files of both etcd and kvd, and either may have writes that the other "
+        "{0}/member contains both etcd and kvd files, and either may have writes that the other "
         "lacks. To keep kvd's data, move snap and wal out of it. To keep etcd's data, move "
         "everything else out of it",
         dir);
@@ -98,7 +98,8 @@ absl::StatusOr<std::string> CheckConvertible(rocksdb::Env* env, const std::strin
   const absl::StatusOr<bool> has_v2_keys = HasV2Keys(env, dir + kEtcdSnap, wal);
   if (IsTransientDiskError(has_v2_keys.status())) return has_v2_keys.status();
   if (has_v2_keys.value_or(false)) {
-    return FailedPrecondition("clients have written keys with the v2 API, which kvd does not have");
+    return FailedPrecondition(
+        "clients have written keys with the v2 API, which kvd does not support");
   }
   // These are etcd's default name and peer URL, which serve as placeholders for the only member.
   return "default=http://localhost:2380";
@@ -161,8 +162,8 @@ absl::Status CheckNothingIsIgnored(rocksdb::Env* env, const std::string& dir,
   ASSIGN_OR_RETURN(const bool has_proxy, FileExists(env, dir + "/proxy"));
   if (segments.empty() && !has_proxy) return absl::OkStatus();
   return AlreadyExists(
-      "{0} has no data, but {1} is left from an earlier member. Check --data-dir and its volume. "
-      "To start without data, move {1} away",
+      "{0} has no data, but {1} is left over from a previous member. Check --data-dir and its "
+      "volume. To start without data, move {1} away",
       dir, segments.empty() ? dir + "/proxy" : wal_dir);
 }
 
@@ -225,10 +226,10 @@ absl::StatusOr<std::vector<std::string>> PrepareEtcdLayout(rocksdb::Env* env,
   }
   if (conversion != Conversion::kNotNeeded) {
     RETURN_IF_ERROR(SwitchToKvd(env, dir, conversion));
-    warnings.push_back(fmt::format(
-        "converted the data of etcd in {0}, so etcd cannot start there any more. Its old files are "
-        "in {0}{1}; delete them once you have a new backup",
-        dir, kEtcdFiles));
+    warnings.push_back(
+        fmt::format("converted the etcd data in {0}, so etcd can no longer start there. Its old "
+                    "files are in {0}{1}; delete them once you have a new backup",
+                    dir, kEtcdFiles));
   }
   const std::string files = dir + kKvdFiles;
   RETURN_IF_ERROR(CheckGuardHasFiles(env, dir));

@@ -72,8 +72,8 @@ absl::StatusOr<std::optional<EtcdReader>> EtcdReader::Open(rocksdb::Env* env,
   ASSIGN_OR_RETURN(const bool found, reader.bolt_.Visit(kMetaBucket, read));
   if (found) return reader;
   return FailedPrecondition(
-      "{} is a bbolt file, but not one of etcd: it has no bucket \"meta\"; use a file that "
-      "\"etcdctl snapshot save\" made",
+      "{} is a bbolt file but not an etcd database (no \"meta\" bucket); use a snapshot from "
+      "\"etcdctl snapshot save\"",
       path);
 }
 
@@ -89,7 +89,7 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
         at && previous && previous->revision == at->revision && previous->sub == at->sub;
     // An empty store is at revision 1, so the first change has revision 2.
     if (!at || at->revision < 2 || duplicate) {
-      return bolt_.Corrupt("the key of a row is no valid revision");
+      return bolt_.Corrupt("a row's key is not a valid revision");
     }
     const Revision expected = std::max(last_row_, compacted_) + 1;
     if (at->revision > expected && !gap_) gap_ = expected;
@@ -102,7 +102,7 @@ absl::Status EtcdReader::VisitVersions(Visitor visit) {
                                     pair.version() < kRevisionMax && pair.create_revision() > 0 &&
                                     pair.create_revision() <= at->revision));
     if (!valid) {
-      return bolt_.Corrupt(fmt::format("a change of revision {} is malformed", at->revision));
+      return bolt_.Corrupt(fmt::format("a change at revision {} is malformed", at->revision));
     }
     KeyRecord record{.mod = at->revision, .sub = at->sub, .tombstone = deleted};
     if (!deleted) {
@@ -152,8 +152,8 @@ absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
     }
     if (leases.size() == kLeasesMax) {
       return FailedPrecondition(
-          "{} has more than {} leases, which is the limit of kvd; revoke some at etcd, and save a "
-          "new backup",
+          "{} has more than {} leases, which is kvd's limit; revoke some in etcd and save a new "
+          "snapshot",
           path_, kLeasesMax);
     }
     leases.push_back({.id = lease.id(), .ttl = lease.ttl(), .remaining = lease.remainingttl()});
@@ -166,8 +166,8 @@ absl::Status EtcdReader::CountUsersBytes(uint64_t& bytes, uint64_t more) const {
   bytes += more;
   if (bytes <= kUsersBytesMax) return absl::OkStatus();
   return FailedPrecondition(
-      "the users and roles in {} take more than {} MiB, which is the limit of kvd; delete some at "
-      "etcd, and save a new backup",
+      "the users and roles in {} take more than {} MiB, which is kvd's limit; delete some in etcd "
+      "and save a new snapshot",
       path_, kUsersBytesMax >> 20);
 }
 

@@ -177,8 +177,8 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
                    ReadSnapshotFile(env, path, CheckSha256::kYes, scratch + "/state", progress));
   if (info.header.cluster_version > kExportedClusterVersion) {
     return FailedPrecondition(
-        "{} needs machine version {}, but this kvctl converts at most version {}; use the kvctl of "
-        "the release that made it",
+        "{} requires cluster version {}, but this kvctl can convert only up to version {}; use "
+        "kvctl from the release that created it",
         path, info.header.cluster_version, kExportedClusterVersion);
   }
   ASSIGN_OR_RETURN(StateBuilder state, StateBuilder::Open(env, scratch + "/state"));
@@ -197,7 +197,7 @@ absl::StatusOr<SnapshotInfo> ConvertToEtcd(rocksdb::Env* env, const std::string&
   for (const std::string& name : {target, scratch}) {
     ASSIGN_OR_RETURN(const bool exists, FileExists(env, name));
     if (!exists) continue;
-    return AlreadyExists("{} exists already; remove it, or choose another name for the new file",
+    return AlreadyExists("{} already exists; remove it, or choose another name for the new file",
                          name);
   }
   RETURN_IF_ERROR(CreateDirectory(env, scratch));

@@ -45,13 +45,13 @@ class EtcdImport {
     lock_ = Descriptor(open(path_.c_str(), O_RDONLY | O_CLOEXEC));
     if (flock(lock_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK) return absl::OkStatus();
     return FailedPrecondition(
-        "{} is in use by a running etcd; stop etcd first, or restore a file that \"etcdctl "
-        "snapshot save\" made",
+        "{} is in use by a running etcd; stop etcd first, or restore a snapshot from \"etcdctl "
+        "snapshot save\"",
         path_);
   }
 
   absl::Status Changed() const {
-    return DataLoss("{} has changed during the restore; run the restore again", path_);
+    return DataLoss("{} changed during the restore; run the restore again", path_);
   }
 
   absl::Status VerifySum() {
@@ -59,8 +59,9 @@ class EtcdImport {
     // A bbolt file consists of whole blocks, and `etcdctl snapshot save` appends a SHA-256 to it.
     const bool has_sum = size % kSnapshotFileBlockBytes == Sha256::kBytes;
     if (!has_sum && size % kSnapshotFileBlockBytes != 0) {
-      return DataLoss("{} is cut off: a file of etcd cannot have {} bytes; copy or save it again",
-                      path_, size);
+      return DataLoss(
+          "{} is truncated: {} bytes is not a valid size for an etcd file; copy or save it again",
+          path_, size);
     }
     info_.bytes = size - size % kSnapshotFileBlockBytes;
     ASSIGN_OR_RETURN(info_.sha256, ComputeFileSha256(env_, path_, info_.bytes,
@@ -68,9 +69,9 @@ class EtcdImport {
                                                      options_.progress));
     if (has_sum) return absl::OkStatus();
     info_.warnings.push_back(fmt::format(
-        "{} is the database of a member of etcd, not a backup. It has no checksum, so a damaged "
-        "value would go unnoticed. If etcd was killed, the file may lack the last 100 ms or 10000 "
-        "changes, which are only in etcd's write-ahead log. In that case start etcd again, run "
+        "{} is an etcd member's database, not a snapshot. It has no checksum, so a corrupt value "
+        "would go unnoticed. If etcd was killed, the file may be missing the last 100 ms or 10,000 "
+        "changes, which are only in etcd's write-ahead log. In that case, start etcd again, run "
         "\"etcdctl snapshot save\", and restore that file instead",
         path_));
     return absl::OkStatus();
@@ -111,14 +112,14 @@ class EtcdImport {
                      VisitVersions(*reader, "verifying the pages", reader->bytes(), measure));
     if (options_.history && reader->gap()) {
       return DataLoss(
-          "{} lacks revision {}, which is not compacted, so its history cannot be restored; use "
-          "another backup, or restore it without --bump-revision=0",
+          "{} is missing revision {}, which was not compacted, so its history cannot be restored; "
+          "use another snapshot, or restore it without --bump-revision=0",
           path_, *reader->gap());
     }
     if (longest_key > kDefaultKeyBytesMax) {
       info_.warnings.push_back(fmt::format(
           "etcd had a key of {0} bytes, but kvd's default limit is {1}. Clients can read and "
-          "delete longer keys. To put them, start all members with --max-key-bytes={0}",
+          "delete longer keys. To write them, start all members with --max-key-bytes={0}",
           longest_key, kDefaultKeyBytesMax));
     }
     ASSIGN_OR_RETURN(metadata_, reader->ReadMetadata());
@@ -127,10 +128,10 @@ class EtcdImport {
     ASSIGN_OR_RETURN(const std::vector<std::string> alarms, reader->ReadAlarms());
     for (const std::string& alarm : alarms) {
       info_.warnings.push_back(fmt::format(
-          "etcd had the alarm {}, and the new cluster begins without it. {}", alarm,
-          alarm == "NOSPACE" ? "Check that the --quota-backend-bytes of kvd is large enough"
-                             : "The members of etcd differed: check that this file has the data "
-                               "that you want"));
+          "etcd had an active {} alarm, which is not carried over to the new cluster. {}", alarm,
+          alarm == "NOSPACE" ? "Check that kvd's --quota-backend-bytes is large enough"
+                             : "The etcd members had different data, so check that this file has "
+                               "the data you want"));
     }
     if (options_.converts) {
       ASSIGN_OR_RETURN(info_.sha256, reader->ContentSha256());
@@ -179,8 +180,8 @@ absl::StatusOr<std::string> FileToRestore(rocksdb::Env* env, const std::string& 
   }
   if (!is_directory) return path;
   return FailedPrecondition(
-      "{} is a directory without etcd's file member/snap/db; use the --data-dir of a stopped etcd, "
-      "or a file that \"snapshot save\" made",
+      "{} is a directory without etcd's member/snap/db; use the --data-dir of a stopped etcd, or a "
+      "file from \"snapshot save\"",
       path);
 }
 

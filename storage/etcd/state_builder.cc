@@ -80,7 +80,7 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
   };
   if (leases.size() > kLeasesMax) {
     return FailedPrecondition(
-        "the source has {} leases, but kvd holds at most {}; revoke some first", leases.size(),
+        "the source has {} leases, but kvd supports at most {}; revoke some first", leases.size(),
         kLeasesMax);
   }
   RETURN_IF_ERROR(Commit());

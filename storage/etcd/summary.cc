@@ -71,14 +71,15 @@ absl::StatusOr<EtcdSummary> SummarizeEtcdFile(rocksdb::Env* env, const std::stri
   ASSIGN_OR_RETURN(const SnapshotInfo info, verify({}));
   ASSIGN_OR_RETURN(std::optional<BoltReader> bolt, BoltReader::Open(env, path));
   if (!bolt || HasSnapshotFileHeader(env, path)) {
-    return InvalidArgument("{} is not a file of etcd; \"kvctl snapshot convert\" makes one", path);
+    return InvalidArgument("{} is not in etcd's format; convert it with \"kvctl snapshot convert\"",
+                           path);
   }
   EtcdSummary summary{.revision = revision == 0 ? info.header.revision : revision,
                       .compacted = info.header.compacted,
                       .bytes = bolt->bytes()};
   const Revision oldest = std::max<Revision>(summary.compacted, 1);
   if (summary.revision < oldest || summary.revision > info.header.revision) {
-    return InvalidArgument("{} has only the revisions {} to {}", path, oldest,
+    return InvalidArgument("{} contains only revisions {} to {}", path, oldest,
                            info.header.revision);
   }
   RETURN_IF_ERROR(SummarizeRows(*bolt, summary));

@@ -71,11 +71,11 @@ std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::stri
   const absl::StatusOr<bool> found = HasV2Keys(env, snap_dir, ParentDirectory(snap_dir) + "/wal");
   if (found.ok() && !*found) return std::nullopt;
   return fmt::format(
-      "{}. Such keys are not restored, because kvd has only the v3 API. If a client still needs "
-      "them, keep etcd and its directory. etcd 3.4 or 3.5 with --enable-v2 lists them at "
-      "/v2/keys?recursive=true",
+      "{}. Such keys are not restored because kvd supports only the v3 API. If a client still "
+      "needs them, keep etcd and its data directory. etcd 3.4 or 3.5 with --enable-v2 lists them "
+      "at /v2/keys?recursive=true",
       found.ok() ? "clients have written keys to this etcd with the v2 API"
-                 : fmt::format("cannot check whether this etcd has keys of the v2 API: {}",
+                 : fmt::format("cannot check whether this etcd has v2 API keys: {}",
                                Message(found.status())));
 }
 

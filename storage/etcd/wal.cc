@@ -22,7 +22,7 @@ class WalReader {
     etcdwal::SnapshotFile file;
     const bool intact = bytes && file.ParseFromString(*bytes) &&
                         Crc32c(file.data()) == file.crc() && snapshot_.ParseFromString(file.data());
-    return intact ? absl::OkStatus() : absl::DataLossError(path + " is damaged");
+    return intact ? absl::OkStatus() : absl::DataLossError(path + " is corrupt");
   }
 
   absl::Status ReadSegment(rocksdb::Env* env, const std::string& path) {
@@ -39,7 +39,7 @@ class WalReader {
       etcdwal::Record record;
       if (bytes.size() != padded || !record.ParseFromArray(bytes.data(), static_cast<int>(size)) ||
           !AddRecord(record)) {
-        return DataLoss("{} is damaged after entry {}", path, log_.last_index);
+        return DataLoss("{} is corrupt after entry {}", path, log_.last_index);
       }
     }
   }

@@ -40,32 +40,33 @@ constexpr ErrorMapping kErrorMappings[] = {
     {"NoSuchKey", kNotFound, "the object does not exist", "check the URL"},
     {"NoSuchBucket", kFailedPrecondition, "the bucket does not exist",
      "create it, or correct the URL"},
-    {"NoSuchUpload", kFailedPrecondition, "the server has ended the multipart upload", "try again"},
-    {"SignatureDoesNotMatch", kUnauthenticated, "the signature is wrong",
+    {"NoSuchUpload", kFailedPrecondition, "the server aborted the multipart upload", "try again"},
+    {"SignatureDoesNotMatch", kUnauthenticated, "the signature does not match",
      "check the secret access key"},
     {"InvalidAccessKeyId,InvalidToken", kUnauthenticated,
-     "the server does not know the credentials",
-     "check the access key id, the session token and the endpoint"},
+     "the server does not recognize the credentials",
+     "check the access key ID, the session token and the endpoint"},
     {"ExpiredToken,ExpiredTokenException,TokenRefreshRequired", kUnauthenticated,
      "the credentials have expired", "renew them"},
     {"InvalidIdentityToken,IDPRejectedClaim", kUnauthenticated, "the token is not valid",
-     "check its audience and the identity provider of the role"},
+     "check its audience and the role's identity provider"},
     {"RequestTimeTooSkewed", kFailedPrecondition,
-     "the clocks of this machine and the server differ too much", "synchronize them"},
+     "too much clock skew between this machine and the server", "synchronize their clocks"},
     {"AuthorizationHeaderMalformed,IllegalLocationConstraintException,InvalidRegion,301,307",
      kFailedPrecondition, "the bucket is in another region",
      "set ?region= in the URL, or AWS_REGION"},
     {"QuotaExceeded,XMinioAdminBucketQuotaExceeded,507", kResourceExhausted, "the bucket is full",
      "free some space, or raise its quota"},
-    {"407", kPermissionDenied, "the proxy refused the request", "check the password in its URL"},
+    {"407", kPermissionDenied, "the proxy rejected the request", "check the password in its URL"},
     {"KMS.NotFoundException,KMS.DisabledException", kFailedPrecondition,
      "the KMS key cannot be used", "check that it exists and is enabled"},
     {"401,403", kPermissionDenied, "access denied", "check the credentials and their permissions"},
     {"BadDigest,RequestTimeout,200,408,429,500,502,503,504", kUnavailable,
-     "the server has failed or is overloaded", "if this lasts, check its log and its free space"},
+     "the server failed or is overloaded", "if this persists, check its log and free space"},
 };
-constexpr ErrorMapping kDefaultMapping = {"", kFailedPrecondition, "the server refused the request",
-                                          "check the endpoint, the style and the server's log"};
+constexpr ErrorMapping kDefaultMapping = {
+    "", kFailedPrecondition, "the server rejected the request",
+    "check the endpoint, the addressing style and the server's log"};
 
 // Converts an error response to a status. Quotes only the error code and the region, because the
 // server's message may echo credentials in any encoding.
@@ -229,7 +230,7 @@ absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
   auto response = CallOnce(http, request, hidden);
   const auto deadline = std::chrono::steady_clock::now() + kRetryTimeout;
   for (int attempts = 1; absl::IsUnavailable(response.status()); ++attempts) {
-    if (cancelled != nullptr && *cancelled) return absl::CancelledError("cancelled");
+    if (cancelled != nullptr && *cancelled) return absl::CancelledError("canceled");
     if (attempts == kAttemptsMax || std::chrono::steady_clock::now() > deadline) break;
     std::this_thread::sleep_for(kRetryDelay * attempts);
     response = CallOnce(http, request, hidden);
@@ -250,11 +251,11 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
   if (found.ok()) return found;
   if (!Variable("AWS_WEB_IDENTITY_TOKEN_FILE").empty()) {
     return Cached(&CredentialSource::FromWebIdentity,
-                  "STS gave no credentials for the web identity token and the role " +
+                  "cannot get credentials from STS with the web identity token for role " +
                       Variable("AWS_ROLE_ARN"));
   }
   const std::string no_credentials = fmt::format(
-      "there are no credentials ({}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
+      "no credentials found ({}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
       "AWS_SHARED_CREDENTIALS_FILE",
       Message(found.status()));
   // Fail if AWS_PROFILE is not usable, so that a typo does not fall back to the machine's role.
@@ -263,8 +264,9 @@ absl::StatusOr<Credentials> CredentialSource::Get() {
     return absl::UnauthenticatedError(no_credentials + ", or correct AWS_PROFILE");
   }
   if (!FirstVariable(environment_, {kContainerPath, kContainerUrl}).empty()) {
-    return Cached(&CredentialSource::FromContainer,
-                  "the container endpoint gave no credentials for the role of this pod or task");
+    return Cached(
+        &CredentialSource::FromContainer,
+        "cannot get credentials for this pod's or task's role from the container endpoint");
   }
   return Cached(&CredentialSource::FromInstance,
                 no_credentials + ", or give the pod or machine a role. Instance metadata");
@@ -345,7 +347,7 @@ absl::StatusOr<Credentials> CredentialSource::FromContainer() const {
   if (!server.has_tls() && !server.IsLocal() && server.host != "169.254.170.2" &&
       server.host != "169.254.170.23" && server.host != "fd00:ec2::23") {
     return MakeStatus(kUnauthenticated,
-                      "{} must use HTTPS, loopback, or the address of the agent of ECS or EKS",
+                      "{} must use HTTPS, loopback, or the address of the ECS or EKS agent",
                       path.empty() ? kContainerUrl : kContainerPath);
   }
   std::string token = Variable("AWS_CONTAINER_AUTHORIZATION_TOKEN");
@@ -359,7 +361,7 @@ absl::StatusOr<Credentials> CredentialSource::FromContainer() const {
 
 absl::StatusOr<Credentials> CredentialSource::FromInstance() const {
   if (absl::EqualsIgnoreCase(Variable("AWS_EC2_METADATA_DISABLED"), "true")) {
-    return absl::UnauthenticatedError("AWS_EC2_METADATA_DISABLED turns it off");
+    return absl::UnauthenticatedError("disabled by AWS_EC2_METADATA_DISABLED");
   }
   std::string url(WithoutTrailingSlashes(Variable("AWS_EC2_METADATA_SERVICE_ENDPOINT")));
   const bool v6 =

@@ -171,8 +171,8 @@ class FileStore final : public ObjectStore {
         (fstatat(held.get(), newest.name.c_str(), &object, 0) != 0 ||
          absl::TimeFromTimespec(object.st_mtim) < newest.modified)) {
       return Unavailable(
-          "cannot {} {}: {} now names another directory, which lacks the newest backup data. Mount "
-          "or move the earlier one back, or restart kvd to use the new one",
+          "cannot {} {}: {} now points to a different directory that lacks the latest backup data. "
+          "Remount or move back the original, or restart kvd to use the new one",
           verb, UrlOf(name), UrlOf(""));
     }
     const MutexLock lock(mutex_);
@@ -195,12 +195,12 @@ class FileStore final : public ObjectStore {
         fmt::format("cannot {} {}: {}", verb, UrlOf(name), std::strerror(error));
     if (error == ECANCELED) return absl::CancelledError(what);
     if (error == ENOSPC || error == EDQUOT) {
-      return absl::ResourceExhaustedError(what + " (disk full); free some space, or add more");
+      return absl::ResourceExhaustedError(what + " (disk full); free up or add disk space");
     }
     if (error == EACCES && OwnedPath(root_ + name).has_foreign_link()) {
       return absl::PermissionDeniedError(what +
-                                         "; the path has a link that another user may have made; "
-                                         "remove the link, or use a path without it");
+                                         "; the path contains a symlink that another user may have "
+                                         "created; remove the symlink or use a path without it");
     }
     if (error == EACCES || error == EPERM || error == EROFS) {
       return PermissionDenied("{}; give user {} access to the directory", what,

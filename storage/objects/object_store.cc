@@ -45,8 +45,8 @@ absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char
     if (tls || url.starts_with("http://")) return url;
   }
   return InvalidArgument(
-      "the {} endpoint is not valid; write https://HOST[:PORT][/PATH] or "
-      "http://HOST[:PORT][/PATH], without credentials",
+      "the {} endpoint is not valid; use https://HOST[:PORT][/PATH] or http://HOST[:PORT][/PATH], "
+      "without credentials",
       service);
 }
 
@@ -69,7 +69,7 @@ absl::StatusOr<Variables> S3Settings(std::string_view query, Variables settings)
                                     {"AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"},
                                     {"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"}}) {
     if (!FirstVariable(settings, {set}).empty() && FirstVariable(settings, {needed}).empty()) {
-      return InvalidArgument("{} is set; set {} too", set, needed);
+      return InvalidArgument("{} is set but {} is not", set, needed);
     }
   }
   return settings;
@@ -85,7 +85,7 @@ absl::StatusOr<Variables> EncryptionHeaders(Variables& settings) {
   if (has_key && kms && IsPlain(key, ":/._-")) return headers;
   if (!has_key && (kms || method == "AES256")) return headers;
   return absl::InvalidArgumentError(
-      "the encryption in the URL is not valid; write sse=AES256, sse=aws:kms or sse=aws:kms:dsse. "
+      "the URL's encryption setting is not valid; use sse=AES256, sse=aws:kms or sse=aws:kms:dsse. "
       "Only the last two take sse-kms-key-id, with an ID, an alias or an ARN");
 }
 
@@ -109,15 +109,15 @@ absl::StatusOr<objects::S3Location> ParseS3(std::string_view text, const Variabl
   const auto control = [](char c) { return absl::ascii_iscntrl(static_cast<uint8_t>(c)); };
   if (!has_bucket || Utf8Bytes(path) < path.size() || std::ranges::any_of(path, control)) {
     return absl::InvalidArgumentError(
-        "the bucket or prefix of the URL is not valid; write s3://BUCKET/PREFIX in UTF-8 without "
-        "control characters, and name a server with ?endpoint=URL");
+        "the URL's bucket or prefix is not valid; use s3://BUCKET/PREFIX in UTF-8 without control "
+        "characters, and specify a server with ?endpoint=URL");
   }
   ASSIGN_OR_RETURN(location.encryption, EncryptionHeaders(settings));
   location.prefix = (path + "/").substr(location.bucket.size() + 1);
   location.region = FirstVariable(settings, {"region", "AWS_REGION", "AWS_DEFAULT_REGION"});
   if (location.region.empty()) location.region = "us-east-1";
   if (!IsPlain(location.region, "._-")) {
-    return absl::InvalidArgumentError("the region is not valid; give a name such as eu-west-1");
+    return absl::InvalidArgumentError("the region is not valid; use a name such as eu-west-1");
   }
   const auto s3 = FirstVariable(settings, {"endpoint", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"});
   const auto sts = FirstVariable(settings, {"AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"});
@@ -151,7 +151,7 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> OpenObjectStore(std::string_view ur
   }
   if (!url.starts_with("file:///")) {
     return absl::InvalidArgumentError(
-        "the URL is not valid; write s3://BUCKET/PREFIX or file:///ABSOLUTE/PATH");
+        "the URL is not valid; use s3://BUCKET/PREFIX or file:///ABSOLUTE/PATH");
   }
   std::string root(url.substr(kFileScheme.size()));
   root.erase(root.find_last_not_of('/') + 1);

@@ -74,7 +74,9 @@ class S3Store final : public ObjectStore {
         if (got.code == 200) return sink(got.body);
         version = got.headers["etag"];
       } else if (got.headers["etag"] != version) {
-        return Failed("read", name, absl::UnavailableError("it was replaced meanwhile; try again"));
+        return Failed(
+            "read", name,
+            absl::UnavailableError("the object was replaced during the download; try again"));
       }
       const std::string_view range = got.headers["content-range"];
       const std::string expected =
@@ -148,9 +150,9 @@ class S3Store final : public ObjectStore {
   }
 
   absl::Status Malformed(const char* verb, const std::string& name) const {
-    return Failed(
-        verb, name,
-        absl::UnavailableError("the response is not valid S3; check the endpoint and the style"));
+    return Failed(verb, name,
+                  absl::UnavailableError(
+                      "not a valid S3 response; check the endpoint and the addressing style"));
   }
 
   absl::StatusOr<Credentials> Sign(Request& request) {

@@ -77,7 +77,7 @@ _kvctl() {
   COMPREPLY=()
   while IFS=$'\t' read -r word _; do
     word=${word#"${kept//\\/}"}
-    # A key comes from a stranger, and must not become a command.
+    # Keys are untrusted, so they must never be run as a command.
     case $quoted in
       '') printf -v word %q "$word" ;;
       \') [[ $word == *\'* ]] && continue ;;

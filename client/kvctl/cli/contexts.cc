@@ -43,7 +43,7 @@ constexpr std::string_view kContextFlags[] = {"endpoints",
                                               "command-timeout"};
 constexpr std::string_view kFileFlags[] = {"cacert", "cert", "key", "password-file"};
 constexpr std::string_view kNoSecretInContext =
-    "a context holds no password or token; use password-file or password-command";
+    "a context cannot store a password or token; use password-file or password-command";
 
 absl::Status CheckSetting(const std::string& name, const std::string& value) {
   if (name == "password" || name == "auth-jwt-token" ||
@@ -51,7 +51,7 @@ absl::Status CheckSetting(const std::string& name, const std::string& value) {
     return InvalidArgument(std::string(kNoSecretInContext));
   }
   if (std::ranges::count(kContextFlags, name) == 0) {
-    return InvalidArgument("a context has no setting {}; it may have: {}", name,
+    return InvalidArgument("unknown context setting {}; valid settings: {}", name,
                            fmt::join(kContextFlags, ", "));
   }
   return GlobalFlag(name).Check(value, name);
@@ -193,8 +193,8 @@ void DropVariablesOfOtherCluster(const Variables& environment, const NamedContex
 absl::Status ConflictError(const NamedContext& context, std::string_view variables,
                            std::string_view theirs, std::string_view ours) {
   return InvalidArgument(
-      "{} names {}, but the context {} has {}; add --context={} to use the context, or "
-      "--context= to use the environment",
+      "{} specifies {}, but context {} uses {}; add --context={} to use the context, or --context= "
+      "to use the environment",
       variables, theirs, context.name, ours, ShellQuoted(context.name));
 }
 
@@ -229,7 +229,7 @@ absl::Status AddEtcdctlConnection(const Context& etcdctl, const NamedContext& co
     // Warn only if there are other variables besides the one that names the servers.
     if (etcdctl.size() > 1) {
       Warn(fmt::format(
-          "the ETCDCTL_ variables for TLS and the login are not used, because they are for {}",
+          "ignoring the ETCDCTL_ variables for TLS and authentication because they are for {}",
           ServersOf(etcdctl)));
     }
     return absl::OkStatus();
@@ -277,7 +277,7 @@ absl::StatusOr<Contexts> Contexts::Load() {
 
 absl::Status Contexts::Save() const {
   if (Path().empty())
-    return InvalidArgument("there is no place for contexts; set HOME or XDG_CONFIG_HOME");
+    return InvalidArgument("cannot locate the contexts file; set HOME or XDG_CONFIG_HOME");
   YAML::Node file;
   if (!current.empty()) file["current-context"] = current;
   file["contexts"] = by_name;
@@ -296,10 +296,10 @@ absl::Status Contexts::RequireKnown(const std::string& name) const {
   if (by_name.contains(name)) return absl::OkStatus();
   std::vector<std::string> names;
   for (const auto& [known, context] : by_name) names.push_back(known);
-  return InvalidArgument("there is no context \"{}\"; {}", name,
+  return InvalidArgument("context \"{}\" not found; {}", name,
                          names.empty()
-                             ? "`kvctl context set` creates one"
-                             : fmt::format("the contexts are: {}", fmt::join(names, ", ")));
+                             ? "create it with `kvctl context set`"
+                             : fmt::format("available contexts: {}", fmt::join(names, ", ")));
 }
 
 absl::StatusOr<Context> ContextFrom(const Arguments& arguments) {
@@ -322,7 +322,7 @@ bool IsConnectionFlag(std::string_view name) {
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments) {
   if (CalledAsEtcd()) {
     if (arguments.context.empty()) return NamedContext();
-    return InvalidArgument("etcdctl has no contexts; use kvctl, or --endpoints");
+    return InvalidArgument("etcdctl does not support contexts; use kvctl or --endpoints");
   }
   ASSIGN_OR_RETURN(NamedContext context, FindContext(arguments));
   // --context on the command line takes precedence over environment variables.

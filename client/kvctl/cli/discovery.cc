@@ -59,8 +59,9 @@ absl::StatusOr<std::vector<std::string>> DiscoverEndpoints(const std::string& do
     for (Record& record : Lookup(name, scheme)) endpoints.push_back(std::move(record.second));
   }
   if (endpoints.empty()) {
-    return absl::NotFoundError(fmt::format(
-        "DNS has no SRV records {} or {}; check the domain in --discovery-srv", secure, plain));
+    return absl::NotFoundError(
+        fmt::format("no DNS SRV records found for {} or {}; check the domain in --discovery-srv",
+                    secure, plain));
   }
   return endpoints;
 }

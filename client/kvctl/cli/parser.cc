@@ -191,7 +191,7 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
   }
   // The command does have this flag, so the user must have put it before the command's name.
   if (FindFlag(arguments.flags, flag)) {
-    return InvalidArgument("unknown flag: {}; write it after `{}`", flag, FullName(arguments));
+    return InvalidArgument("unknown flag: {}; put it after `{}`", flag, FullName(arguments));
   }
   std::vector<std::string_view> suggestions = SimilarNames(all, flag.substr(2));
   if (const auto meant = FlagMeantBy(flag, all); meant && !CalledAsEtcd()) suggestions = {*meant};

@@ -103,7 +103,7 @@ absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
   std::string password = WithoutLineEnd(text.substr(0, text.find('\n')));
   if (!failed && !password.empty()) return password;
   return absl::UnknownError(std::string("the --password-command ") +
-                            (failed ? "has failed: " : "has printed no password: ") + command);
+                            (failed ? "failed: " : "printed no password: ") + command);
 }
 
 std::string HashFileOf(const std::string& password) {

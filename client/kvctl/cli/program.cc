@@ -24,7 +24,7 @@ std::vector<char*> Pointers(std::vector<std::string>& strings) {
 }
 
 absl::Status CannotRun(const std::string& name, std::string_view why) {
-  return UnknownError("cannot run the program {}: {}", GoQuoted(name), why);
+  return UnknownError("cannot run {}: {}", GoQuoted(name), why);
 }
 
 bool IsExecutableFile(const std::string& path) {
@@ -37,13 +37,13 @@ bool IsExecutableFile(const std::string& path) {
 absl::Status CheckProgram(const std::string& name) {
   if (name.find('/') != std::string::npos) {
     if (IsExecutableFile(name)) return absl::OkStatus();
-    return CannotRun(name, "it is not an executable file");
+    return CannotRun(name, "not an executable file");
   }
   for (const std::string& directory : Split(EnvironmentVariable("PATH", "/bin:/usr/bin"), ':')) {
     if (IsExecutableFile((directory.empty() ? "." : directory) + "/" + name))
       return absl::OkStatus();
   }
-  return CannotRun(name, "it is not in $PATH");
+  return CannotRun(name, "not found in $PATH");
 }
 
 ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables) {

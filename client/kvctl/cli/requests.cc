@@ -83,7 +83,7 @@ std::string DescribeKeyRange(const RangeArguments& arguments) {
   if (arguments.rest.size() > 1)
     return fmt::format("from {} to {}", key, ShellQuoted(arguments.rest[1]));
   if (arguments.rest[0].empty()) return "in the whole store";
-  if (arguments.from_key) return fmt::format("from {} on", key);
+  if (arguments.from_key) return fmt::format("from {} onward", key);
   return (arguments.prefix ? "under " : "named ") + key;
 }
 
@@ -107,10 +107,10 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
 
 absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
   if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
-  if (CalledAsEtcd()) return InvalidArgument("bad TTL \"{}\"; write it in whole seconds", text);
+  if (CalledAsEtcd()) return InvalidArgument("bad TTL \"{}\"; use whole seconds", text);
   if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text))
     return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
-  return InvalidArgument("invalid TTL \"{}\"; use a time such as 30s, 5m or 7d", text);
+  return InvalidArgument("invalid TTL \"{}\"; use a duration such as 30s, 5m or 7d", text);
 }
 
 absl::StatusOr<pb::PutRequest> PutRequestFrom(const PutArguments& arguments) {

@@ -22,7 +22,7 @@ struct RangeArguments : virtual Arguments {
 struct ConsistencyArguments : virtual Arguments {
   std::string consistency = Bind(
       &consistency, "consistency",
-      "l: linearizable; s: serializable (local data of one member, possibly old)", "l", 0, "l,s");
+      "l: linearizable; s: serializable (local data of one member, possibly stale)", "l", 0, "l,s");
 };
 
 // The flags that get and find share.
@@ -61,13 +61,13 @@ struct DeleteArguments : RangeArguments {
   bool prev_kv = Bind(&prev_kv, "prev-kv", "print the deleted key-value pairs");
   bool range =
       Bind(&range, "range",
-           CalledAsEtcd() ? "delete [key, range_end) without the delay of 2 seconds"
+           CalledAsEtcd() ? "delete [key, range_end) without the 2-second delay"
                           : "confirm that the two arguments are a range, [key, range_end)");
 };
 
 struct WatchArguments : RangeArguments {
   int64_t rev = Bind(&rev, "rev", "start at this revision (0: now)");
-  bool prev_kv = Bind(&prev_kv, "prev-kv", "print the previous key-value pair as well");
+  bool prev_kv = Bind(&prev_kv, "prev-kv", "also print the previous key-value pair");
   bool progress_notify = Bind(&progress_notify, "progress-notify",
                               "print the current revision periodically while nothing changes");
 };

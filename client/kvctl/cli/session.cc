@@ -29,8 +29,8 @@ namespace kv::kvctl {
 namespace {
 
 constexpr std::string_view kCredentialsWithheldText =
-    "kvctl sends no password or token to a URL without TLS that is not in --endpoints; add the URL "
-    "there, or set --insecure-credentials";
+    "kvctl does not send passwords or tokens to a non-TLS URL unless it is listed in --endpoints; "
+    "add the URL there, or set --insecure-credentials";
 
 absl::StatusOr<std::string> ReadFlagFile(const std::string& path, std::string_view flag) {
   if (path.empty()) return InvalidArgument("empty string is passed to --{} option", flag);
@@ -86,8 +86,8 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
     if (content.ok()) options.password = WithoutLineEnd(*content);
     if (options.password.starts_with(kPasswordHashPrefix)) {
       return InvalidArgument(
-          "{} has only a hash; use the password itself, such as root.password in the folder of "
-          "`kvctl init`",
+          "{} contains only a password hash; use the plaintext password, such as root.password in "
+          "the `kvctl init` directory",
           arguments.password_file);
     }
     options.password_file = arguments.password_file;
@@ -221,18 +221,17 @@ void WriteOutput(std::string_view text) {
 const std::vector<Flag>& GlobalFlags() {
   static const std::vector<Flag> flags = {
       {"context", &Globals::context, "use this context instead of the current one"},
-      {"endpoints", &Globals::endpoints, "client endpoints of the members, separated by commas",
+      {"endpoints", &Globals::endpoints, "comma-separated list of member endpoints",
        "127.0.0.1:2379"},
       {"write-out", &Globals::write_out, "output format: fields, json, protobuf, simple or table",
        "simple", 'w', "fields,json,protobuf,simple,table"},
-      {"yes", &Globals::yes, "answer yes to all questions; without a terminal there are none", "",
-       'y'},
+      {"yes", &Globals::yes, "skip confirmation prompts (shown only on a terminal)", "", 'y'},
       {"hex", &Globals::hex, "print byte strings and IDs in hexadecimal"},
-      {"dial-timeout", &Globals::dial_timeout, "how long to try to connect to an endpoint", "2s"},
-      {"command-timeout", &Globals::command_timeout, "timeout of a request, including retries",
+      {"dial-timeout", &Globals::dial_timeout, "timeout for connecting to an endpoint", "2s"},
+      {"command-timeout", &Globals::command_timeout, "timeout for a request, including retries",
        "5s"},
       {"keepalive-time", &Globals::keepalive_time,
-       "interval of keepalive pings (at least 10s is used)", "2s"},
+       "interval between keepalive pings (raised to at least 10s)", "2s"},
       {"keepalive-timeout", &Globals::keepalive_timeout,
        "close a connection if a ping is not answered for this long", "6s"},
       {"insecure-transport", &Globals::insecure_transport,
@@ -243,25 +242,24 @@ const std::vector<Flag>& GlobalFlags() {
       {"key", &Globals::key, "client key for TLS (PEM file)"},
       {"cacert", &Globals::cacert, "CA certificates to verify servers (PEM file)"},
       {"user", &Globals::user, "name[:password]; prompts if the password is missing"},
-      {"password", &Globals::password, "password of --user"},
-      {"password-file", &Globals::password_file, "file that contains the password of --user"},
+      {"password", &Globals::password, "password for --user"},
+      {"password-file", &Globals::password_file, "file that contains the password for --user"},
       {"password-command", &Globals::password_command,
-       "shell command whose first line of output is the password of --user"},
+       "shell command whose first line of output is the password for --user"},
       {"auth-jwt-token", &Globals::auth_jwt_token, "authentication token, instead of --user"},
       {"token-file", &Globals::token_file,
-       "file that contains the token, such as that of a ServiceAccount"},
-      {"discovery-srv", &Globals::discovery_srv, "domain to find the endpoints by DNS SRV records",
-       "", 'd'},
+       "file that contains the token, such as a ServiceAccount token"},
+      {"discovery-srv", &Globals::discovery_srv,
+       "domain to query for DNS SRV records that list the endpoints", "", 'd'},
       {"discovery-srv-name", &Globals::discovery_srv_name,
-       "suffix of the service name for --discovery-srv"},
+       "service name suffix for --discovery-srv"},
       {"insecure-discovery", &Globals::insecure_discovery,
        "accept endpoints without TLS from --discovery-srv", "true"},
       {"insecure-credentials", &Globals::insecure_credentials,
-       "send passwords and tokens also to URLs without TLS that are not in --endpoints"},
+       "allow sending passwords and tokens to non-TLS URLs that are not in --endpoints"},
       {"max-request-bytes", &Globals::max_request_bytes,
-       "maximum size of a request in bytes (0: no limit, but 2 MiB as etcdctl)"},
-      {"max-recv-bytes", &Globals::max_recv_bytes,
-       "maximum size of a response in bytes (0: no limit)"},
+       "maximum request size in bytes (0: no limit, or 2 MiB when run as etcdctl)"},
+      {"max-recv-bytes", &Globals::max_recv_bytes, "maximum response size in bytes (0: no limit)"},
       {"debug", &Globals::debug, "log connection details to stderr"},
   };
   return flags;
@@ -280,7 +278,7 @@ const std::vector<Flag>& DestinationFlags() {
       {"dest-key", cli::Type::kString, "client key for the destination (PEM file)"},
       {"dest-user", cli::Type::kString,
        "name[:password] at the destination; prompts if the password is missing"},
-      {"dest-password", cli::Type::kString, "password of --dest-user"}};
+      {"dest-password", cli::Type::kString, "password for --dest-user"}};
   return flags;
 }
 
@@ -355,7 +353,7 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
                       const std::string& endpoint) {
   std::string text = Text(status);
   if (outcome == client::WriteOutcome::kUnknown) {
-    text += " (" + endpoint + "; the write may have been carried out: check before you repeat it)";
+    text += " (" + endpoint + "; the write may have been applied, so check before you retry)";
   } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
     text += ". Check --endpoints, and that the members are running";
   } else if (!CalledAsEtcd() && absl::StrContains(text, "database space exceeded")) {
@@ -436,8 +434,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   for (const Flag& flag : {GlobalFlag("password-command"), GlobalFlag("password-file")}) {
     if (!context.foreign || given.Given(flag.field) || !arguments.Given(flag.field)) continue;
     return InvalidArgument(
-        "the {0} of the context {1} is refused, because another user owns or can write {2}; use a "
-        "file of your own with the mode 0644, or put --{0} on the command line",
+        "cannot use the {0} of context {1} because another user owns or can write {2}; use a file "
+        "that you own with mode 0644, or pass --{0} on the command line",
         flag.name, context.name, Contexts::Path());
   }
   session.context_ = context.name;
@@ -467,7 +465,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
     options.server_name = arguments.discovery_srv;
   }
   if (options.endpoints.empty()) {
-    return absl::UnavailableError("no endpoint is given; set --endpoints");
+    return absl::UnavailableError("no endpoints specified; set --endpoints");
   }
   RETURN_IF_ERROR(client::RpcClient::Check(options));
   if (!CalledAsEtcd()) options.send_bytes_max = INT32_MAX;  // Leave the limit to the server.
@@ -508,14 +506,14 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::Connect(
   if (!MaySendCredentialsTo(endpoint)) {
     options.user = options.password = options.token = options.token_file = "";
     options.missing_credentials_message =
-        fmt::format("{} requires a login, but {}", endpoint, kCredentialsWithheldText);
+        fmt::format("{} requires authentication, but {}", endpoint, kCredentialsWithheldText);
   }
   return std::make_unique<client::RpcClient>(std::move(options));
 }
 
 std::function<void(const absl::Status&)> Session::OutageWarning() const {
   return [session = *this](const absl::Status& failure) {
-    Warn(fmt::format("{}. The watch keeps trying, and will continue where it stopped",
+    Warn(fmt::format("{}. Retrying; the watch will resume where it left off",
                      session.WhyNoLeader().value_or(Text(failure))));
   };
 }
@@ -572,9 +570,8 @@ std::optional<std::string> Session::WhyNoLeader() const {
   // Members are usually down only for a while, so kvctl points to `kvctl status` rather than to a
   // recovery. As etcdctl, it suggests `recover plan` directly if a kvd cluster lacks a quorum.
   const bool suggests_recovery = CalledAsEtcd() && is_kvd && 2 * answering <= cluster->voters;
-  return fmt::format("no leader found: {} of {} members answer{}; see `kvctl {}`", answering,
-                     cluster->voters, answering == 1 ? "s" : "",
-                     suggests_recovery ? "recover plan" : "status");
+  return fmt::format("no leader found: {} of {} members reachable; see `kvctl {}`", answering,
+                     cluster->voters, suggests_recovery ? "recover plan" : "status");
 }
 
 bool Session::MaySendCredentialsTo(const std::string& endpoint) const {
@@ -612,7 +609,7 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> Session::ConnectWithSameSetti
 
 absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const {
   if (arguments.rest.size() != 1 || arguments.rest[0].empty()) {
-    return InvalidArgument("{} needs one argument: the name or ID of a member", arguments.path);
+    return InvalidArgument("{} expects one argument: a member name or ID", arguments.path);
   }
   const std::string& text = arguments.rest[0];
   // Match both IDs and names, because a name such as "db1" is also valid hexadecimal.
@@ -628,12 +625,12 @@ absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const
   }
   if (named.size() == 1) return named[0];
   if (!named.empty()) {
-    return InvalidArgument("several members have the name {}; use one of their IDs: {:x}",
+    return InvalidArgument("several members are named {}; use one of their IDs: {:x}",
                            GoQuoted(text), fmt::join(named, ", "));
   }
   if (id) return *id;  // Accept an unknown ID, because the member list may be stale.
   std::ranges::sort(names);
-  return InvalidArgument("no member has the name {}; the members are: {}", GoQuoted(text),
+  return InvalidArgument("no member is named {}; the members are: {}", GoQuoted(text),
                          fmt::join(names, ", "));
 }
 

@@ -48,8 +48,7 @@ bool TakeEscape(std::string_view& text, std::string& out) {
 
 // Returns a syntax error. Fail() maps its code, OutOfRange, to the exit code kInvalidInput.
 absl::Status Malformed(std::string_view line, std::string_view why) {
-  return OutOfRange("malformed comparison: {}: {}; write for example mod(\"key\") > \"0\"", line,
-                    why);
+  return OutOfRange("malformed comparison: {}: {}; for example: mod(\"key\") > \"0\"", line, why);
 }
 
 absl::Status SetTarget(std::string_view line, std::string_view target, const std::string& value,
@@ -98,7 +97,7 @@ absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
     ASSIGN_OR_RETURN(*op.mutable_request_delete_range(),
                      DeleteRequestFrom(arguments.As<DeleteArguments>()));
   } else {
-    return absl::OutOfRangeError("a request begins with put, get or del");
+    return absl::OutOfRangeError("a request must start with put, get or del");
   }
   return op;
 }
@@ -136,7 +135,7 @@ absl::StatusOr<std::vector<std::string>> SplitWords(std::string_view line) {
   for (SkipSpace(line); !line.empty(); SkipSpace(line)) {
     if (line[0] == '\'') {
       size_t end = line.find('\'', 1);
-      if (end == std::string_view::npos) return InvalidArgument("a single quote is not closed");
+      if (end == std::string_view::npos) return InvalidArgument("unterminated single quote");
       words.emplace_back(line.substr(1, end - 1));
       line.remove_prefix(end + 1);
     } else if (line[0] == '"') {

@@ -43,20 +43,20 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
         if (!verifies_newest) return kOk;
         umask(S_IRWXO);  // Allow group access, which kvd may need to read the verification record.
         if (const absl::Status recorded = replay.RecordVerification(absl::Now()); !recorded.ok()) {
-          Warn("the cluster will not know of this verification: " + Text(recorded));
+          Warn("cannot record this verification in the backup: " + Text(recorded));
         }
         return kOk;
       });
   if (verifies_newest && !job.planner.corruption().empty()) {
     fmt::print(stderr,
-               "Next: move a damaged object out of the backup. A running cluster then makes a new "
-               "base, by default within ten minutes.\n");
+               "Next: move the corrupt object out of the backup. A running cluster then creates a "
+               "new base, by default within 10 minutes.\n");
   }
   return outcome;
 }
 
 struct BackupExportArguments : ScratchArguments {
-  std::string prefix = Bind(&prefix, "prefix", "export only the keys that begin with this text");
+  std::string prefix = Bind(&prefix, "prefix", "export only keys with this prefix");
 };
 
 Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
@@ -111,9 +111,10 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
   const backup::BackupHead head = planner.head().value_or(backup::BackupHead());
   std::vector<backup::Chain> chains = planner.Chains();
   if (!planner.has_key() && !chains.empty()) {
-    Warn(fmt::format(
-        "the backup of {:x} is listed by names and sizes only; add its --key-file to check it",
-        repository.cluster_id()));
+    Warn(
+        fmt::format("the backup of {:x} was listed by object names and sizes only; pass its "
+                    "--key-file to check it",
+                    repository.cluster_id()));
     // If the backup's `head` object (its summary) records a gap, start the last chain after it.
     // Without the encryption key, that is the only sign of an incomplete base snapshot.
     backup::Chain& last = chains.back();
@@ -123,7 +124,7 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
   }
   // `promised` is the oldest log index that should be restorable under the retention period.
   if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {
-    Warn(fmt::format("the backup of {:x} has a hole before {}", repository.cluster_id(),
+    Warn(fmt::format("the backup of {:x} has a gap before {}", repository.cluster_id(),
                      PointText(chains.back().begin)));
   }
   for (const backup::Chain& chain : chains) {
@@ -148,9 +149,10 @@ void WarnIfHistoriesDiverge(ObjectStore& store, const std::vector<uint64_t>& clu
   // The candidates are the backups that no other backup continues. A linear history has only one.
   const std::vector<uint64_t> candidates = backup::FindCandidates(all);
   if (candidates.size() < 2) return;
-  Warn(fmt::format(
-      "the backups of {:x} don't form one history, so kvd restores none of them automatically",
-      fmt::join(candidates, " and ")));
+  Warn(
+      fmt::format("the backups of {:x} do not form a single history, so kvd will not restore any "
+                  "of them automatically",
+                  fmt::join(candidates, " and ")));
 }
 
 Outcome ListBackups(const BackupArguments& arguments) {
@@ -192,7 +194,7 @@ Outcome ListBackups(const BackupArguments& arguments) {
 
 Outcome PrintBackupKey(const Arguments& arguments) {
   if (!arguments.rest.empty())
-    return InvalidArgument("backup key takes no argument; redirect its output");
+    return InvalidArgument("backup key takes no arguments; redirect its output to a file");
   const std::string key = NewSecretKey();
   PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
   return kOk;
@@ -214,31 +216,31 @@ Command WithReplay(std::string_view verb, Outcome (*run)(const Own&, ReplayJob&)
 std::vector<Command> ReplayCommands() {
   const Command verify{
       .name = "verify",
-      .summary = "Restores a continuous backup into a scratch directory and checks it",
+      .summary = "Verify a continuous backup by restoring it into a scratch directory",
       .text =
-          "Compares the digest and the hash that the cluster has recorded, and reads all "
-          "values. It checks the\nobjects that a restore with the same flags would use. A "
-          "success for the newest state is recorded in the backup.\n\n"
+          "Checks the objects that a restore with the same flags would use: reads every value,\n"
+          "and compares the digest and hash with those that the cluster recorded. A successful\n"
+          "verification of the latest state is recorded in the backup.\n\n"
           "Examples:\n"
           "  kvctl backup verify s3://bucket/prefix --key-file backup.key"};
   const Command restore{
       .name = "restore",
-      .summary = "Restores a continuous backup into a new data directory",
+      .summary = "Restore a continuous backup into a new data directory",
       .text =
-          "Restores the newest state, or that of --to-time or --to-revision. If that is not "
-          "possible, it says\nwhich states can be restored. Restore on one member, leave the "
-          "data directories of the others empty,\nand start all members. --bump-revision is "
-          "added until the revision is far above those of all clusters\nunder the URL.\n\n"
+          "Restores the latest state, or the state at --to-time or --to-revision. If that isn't\n"
+          "possible, the error lists the restorable ranges. Restore on one member, leave the\n"
+          "other data directories empty, and start all members. --bump-revision is applied\n"
+          "repeatedly until the revision is well above that of every cluster under the URL.\n\n"
           "Examples:\n"
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"
           "  kvctl backup restore file:///mnt/backups --data-dir /var/lib/kvd --to-time '10m ago'"};
   const Command export_command{
       .name = "export",
-      .summary = "Exports keys from a continuous backup as JSON lines",
+      .summary = "Export keys from a continuous backup as JSON lines",
       .text =
-          "`kvctl import` reads this format. It overwrites newer values and drops leases, so use\n"
-          "`kvctl revert --from-backup` to bring back deleted keys.\n\n"
+          "`kvctl import` reads this format, but it overwrites newer values and drops leases.\n"
+          "To recover deleted keys, use `kvctl revert --from-backup` instead.\n\n"
           "Examples:\n"
           "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "
           "app.jsonl"};
@@ -253,29 +255,30 @@ Command BackupCommand() {
   std::vector<Command> children = ReplayCommands();
   children.push_back(
       {.name = "key",
-       .summary = "Prints a new random key for kvd's --backup-key-file",
-       .text = "Keep a copy outside the cluster: nobody can restore the backup without the key.\n\n"
+       .summary = "Generate a random key for kvd's --backup-key-file",
+       .text = "Keep a copy outside the cluster: the backup cannot be restored without it.\n\n"
                "Examples:\n"
                "  (umask 077; set -C; kvctl backup key > backup.key)",
        .run = PrintBackupKey});
   children.push_back(
       {.name = "list",
-       .summary = "Shows from when to when a continuous backup can restore",
+       .summary = "List the time ranges that a continuous backup can restore",
        .arguments = "<url>",
-       .text = "Prints a line for each cluster or timeline, and a further one after each gap. It "
-               "leaves out objects\nthat it finds incomplete or forged. Without the key, it sees "
-               "only names and sizes, and prints \"no\"\nunder CHECKED. Only `kvctl backup verify` "
-               "reads all that a restore needs.\n\n"
-               "Examples:\n"
-               "  kvctl backup list s3://bucket/prefix --key-file backup.key",
+       .text =
+           "Prints one line per cluster or timeline, plus one after each gap. Objects found to be\n"
+           "incomplete or forged are skipped. Without the key, kvctl sees only names and sizes,\n"
+           "and CHECKED shows \"no\". Only `kvctl backup verify` reads everything that a restore\n"
+           "needs.\n\n"
+           "Examples:\n"
+           "  kvctl backup list s3://bucket/prefix --key-file backup.key",
        .run = ListBackups});
   for (Command& child : children) child.offline = true;
   std::ranges::sort(children, {}, &Command::name);
   return {.name = "backup",
-          .summary = "Lists, verifies and restores continuous backups",
+          .summary = "List, verify and restore continuous backups",
           .text =
-              "The URL is the --backup-url of kvd; its default is $KVD_BACKUP_URL. Endpoint and "
-              "credentials of S3 come\nfrom the usual AWS_ variables.",
+              "<url> is kvd's --backup-url, and defaults to $KVD_BACKUP_URL. The S3 endpoint and\n"
+              "credentials come from the standard AWS_ environment variables.",
           .children = children};
 }
 

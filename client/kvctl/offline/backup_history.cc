@@ -20,11 +20,11 @@ namespace kv::kvctl {
 namespace {
 
 struct BackupHistoryArguments : ScratchArguments {
-  std::string prefix = Bind(&prefix, "prefix", "list only the keys that begin with this text");
+  std::string prefix = Bind(&prefix, "prefix", "list only keys with this prefix");
   std::optional<std::string> from_time =
-      Bind(&from_time, "from-time", "begin at this time: RFC 3339, or for example \"2h ago\"");
+      Bind(&from_time, "from-time", "start at this time: RFC 3339, or \"2h ago\"");
   std::optional<int64_t> from_revision =
-      Bind(&from_revision, "from-revision", "begin at this revision");
+      Bind(&from_revision, "from-revision", "start at this revision");
 };
 
 class BackupHistory {
@@ -91,9 +91,8 @@ class BackupHistory {
       if (status.ok())
         status = (*replay)->Continue(segments, std::bind_front(&BackupHistory::Add, this));
       if (!backup::IsUnreadable(status) && !absl::IsOutOfRange(status)) return status;
-      ReportOmission(
-          fmt::format("the changes after revision {} are left out, up to the next base: {}",
-                      replayed_revision_, Text(status)));
+      ReportOmission(fmt::format("skipping the changes between revision {} and the next base: {}",
+                                 replayed_revision_, Text(status)));
     }
     return absl::OkStatus();
   }
@@ -164,13 +163,13 @@ Outcome ShowBackupHistory(const BackupHistoryArguments& arguments) {
 Command BackupHistoryCommand() {
   return {
       .name = "history",
-      .summary = "Lists the changes of keys in a continuous backup, with times and revisions",
+      .summary = "List the key changes in a continuous backup, with times and revisions",
       .arguments = "<url>",
       .text =
-          "Prints a line for each change of a key, the oldest first; with -w json also its value.\n"
-          "It replays the backup once. --from-time makes that faster. If the backup has a gap or\n"
-          "an unreadable object, it lists the rest, and the exit code is 1.\n\n"
-          "To undo a change, give the revision before it to `kvctl revert --from-backup`.\n\n"
+          "Prints one line per change, oldest first. Use -w json to include the values.\n"
+          "This replays the backup, which is faster with --from-time. If the backup has a gap\n"
+          "or an unreadable object, kvctl lists the remaining changes and exits with code 1.\n\n"
+          "To undo a change, pass the revision before it to `kvctl revert --from-backup`.\n\n"
           "Examples:\n"
           "  kvctl backup history file:///mnt/backups --prefix /app/ --from-time '2h ago'",
       .run = ShowBackupHistory};

@@ -16,13 +16,13 @@ namespace kv::kvctl {
 namespace {
 
 absl::Status QueueError(std::string_view action) {
-  return InternalError("cannot {} the queue of changes in the data directory: {}", action,
+  return InternalError("cannot {} the change queue in the data directory: {}", action,
                        std::strerror(errno));
 }
 
 absl::Status WhyEnded(const absl::Status& watch) {
   if (absl::IsOutOfRange(watch)) {
-    return absl::AbortedError("the source has compacted changes before they were received");
+    return absl::AbortedError("the source compacted changes before they were received");
   }
   if (absl::IsUnavailable(watch))
     return absl::AbortedError("the connection to the source was lost");
@@ -103,7 +103,7 @@ absl::StatusOr<etcdserverpb::WatchResponse> ChangeFeed::Next(absl::Duration time
   // The reader has caught up, so reclaim the disk space.
   if (read_ == written_) {
     read_ = written_ = 0;
-    if (ftruncate(file_.get(), 0) != 0) return QueueError("empty");
+    if (ftruncate(file_.get(), 0) != 0) return QueueError("truncate");
   }
   lock.unlock();
   if (!response.ParseFromString(bytes)) return QueueError("parse");

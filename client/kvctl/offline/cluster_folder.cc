@@ -88,7 +88,10 @@ absl::Status ClusterFolder::CreateCa(int64_t days) const {
                                         .expires = absl::Now() + days * absl::Hours(24)};
   ASSIGN_OR_RETURN(const tls::PemPair ca, tls::IssueCertificate(request, nullptr));
   // If the folder is new or empty, keep its secrets out of Git.
-  if (List("").empty()) RETURN_IF_ERROR(Write(".gitignore", "# This folder has secrets.\n*\n"));
+  if (List("").empty())
+    RETURN_IF_ERROR(Write(".gitignore",
+                          "# This directory contains secrets.\n"
+                          "*\n"));
   RETURN_IF_ERROR(Write("ca.key", ca.key));
   return Write("ca.crt", ca.certificate);
 }
@@ -105,7 +108,7 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
                                                  int64_t days) const {
   if (!Has("ca.crt")) {
     return FailedPrecondition(
-        "cannot find {}; set --dir to the folder of `kvctl init`, or run `kvctl cert ca`",
+        "cannot find {}; set --dir to the `kvctl init` directory, or run `kvctl cert ca`",
         Path("ca.crt"));
   }
   ASSIGN_OR_RETURN(const tls::File trusted, tls::ReadKeyFile(Path("ca.crt")));
@@ -129,7 +132,7 @@ absl::StatusOr<std::string> ClusterFolder::Issue(const CertificateHolder& holder
       .hosts = std::move(hosts),
       .expires = std::min(absl::Now() + days * absl::Hours(24), ca_expires)};
   if (request.expires == ca_expires) {
-    Warn(fmt::format("the certificate of {} expires with the CA, on {}; {}", holder.name,
+    Warn(fmt::format("the certificate for {} expires with the CA, on {}; {}", holder.name,
                      UtcDay(ca_expires), kReplaceCa));
   }
   ASSIGN_OR_RETURN(const tls::PemPair pair, tls::IssueCertificate(request, &ca));
@@ -197,8 +200,8 @@ absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) co
     return FailedPrecondition("cannot delete {}: {}", path, std::strerror(errno));
   if (!some_stay_valid) return revoked.size();
   return FailedPrecondition(
-      "a certificate of {} stays valid, because it is from the old CA in ca.crt; copy {} to each "
-      "host, and remove the old CA; {}",
+      "a certificate for {} remains valid because it was issued by the old CA in ca.crt; copy {} "
+      "to each host and remove the old CA; {}",
       client.name, Path("ca.crl"), kReplaceCa);
 }
 

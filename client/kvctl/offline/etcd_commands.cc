@@ -15,8 +15,8 @@ struct DirectoryArguments : Arguments {
 };
 
 struct MigrateArguments : DirectoryArguments {
-  std::string to = Bind(&to, "target-version", "version of etcd");
-  bool force = Bind(&force, "force", "has no effect");
+  std::string to = Bind(&to, "target-version", "target etcd version");
+  bool force = Bind(&force, "force", "ignored");
 };
 
 // Accepts `defrag --data-dir` and `migrate` without doing anything. kvd needs neither, but startup
@@ -28,14 +28,14 @@ Outcome LeaveDirectoryAlone(const DirectoryArguments& arguments) {
         fmt::format("cannot find a member in --data-dir=\"{}\"; check the path and its permissions",
                     arguments.data_dir));
   }
-  Warn(fmt::format("nothing was changed, because kvd needs no \"{}\"", arguments.path));
+  Warn(fmt::format("nothing was changed, because kvd does not need \"{}\"", arguments.path));
   return kOk;
 }
 
 Outcome Migrate(const MigrateArguments& arguments) {
   if (arguments.to != api::kApiMinorVersion) {
-    return Fail(kError, fmt::format("this is kvd, which has only --target-version={}; to go to "
-                                    "etcd, restore a backup with etcd's own etcdutl",
+    return Fail(kError, fmt::format("kvd supports only --target-version={}; to switch to etcd, "
+                                    "restore a snapshot with etcd's own etcdutl",
                                     api::kApiMinorVersion));
   }
   return LeaveDirectoryAlone(arguments);
@@ -46,7 +46,8 @@ struct FileHashArguments : Arguments {
 };
 
 Outcome ShowFileHash(const FileHashArguments& arguments) {
-  if (arguments.rest.size() != 1) return Fail(kError, "hashkv needs one argument: a file of etcd");
+  if (arguments.rest.size() != 1)
+    return Fail(kError, "hashkv expects one argument: an etcd snapshot or database file");
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::HashKVResponse()));
   const auto file = SummarizeEtcdFile(rocksdb::Env::Default(), arguments.rest[0], arguments.rev);
@@ -73,9 +74,9 @@ Command& ChildNamed(Command& parent, std::string_view name) {
 }  // namespace
 
 Command EtcdRoot(Command root) {
-  root.summary = "This is kvctl, the client of kvd, with the commands of etcd's program.";
+  root.summary = "This is kvctl, the kvd client, running in etcd compatibility mode.";
   root.text = "";
-  ChildNamed(root, "version").summary = "Prints the version of etcd whose API kvd has";
+  ChildNamed(root, "version").summary = "Print the etcd API version that kvd implements";
   ChildNamed(ChildNamed(root, "snapshot"), "status").offline = true;
   Command& defrag = ChildNamed(root, "defrag");
   defrag.flags = DirectoryArguments().flags;
@@ -95,11 +96,12 @@ Command EtcdRoot(Command root) {
   }
   KeepCommands(root, "completion defrag help snapshot version");
   KeepCommands(ChildNamed(root, "snapshot"), "restore status");
-  root.children.push_back({.name = "hashkv",
-                           .summary = "Prints etcd's hash of the keys in a file of etcd",
-                           .arguments = "<filename>",
-                           .run = ShowFileHash,
-                           .offline = true});
+  root.children.push_back(
+      {.name = "hashkv",
+       .summary = "Print the hash of the keys in an etcd snapshot or database file",
+       .arguments = "<filename>",
+       .run = ShowFileHash,
+       .offline = true});
   root.children.push_back(
       {.name = "migrate",
        .summary = "No-op, for compatibility: kvd upgrades its files automatically",
@@ -107,7 +109,7 @@ Command EtcdRoot(Command root) {
        .offline = true});
   for (Command& command : root.children) {
     command.group = "Commands";
-    command.flags.emplace_back("timeout", cli::Type::kDuration, "has no effect");
+    command.flags.emplace_back("timeout", cli::Type::kDuration, "ignored");
   }
   return root;
 }

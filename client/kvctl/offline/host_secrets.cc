@@ -163,8 +163,7 @@ std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string&
 std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::string& path) {
   const HostSecret unknown = {
       .name = fmt::format("auth-users-file ({})", path),
-      .advice =
-          "the folder has no valid copy of this file, so change the passwords of all its users."};
+      .advice = "--dir has no valid copy of this file, so change the passwords of all its users."};
   const std::optional<std::string> text = host.Content(host.FileAt(path));
   if (!text) return {unknown};
   std::vector<HostSecret> secrets;

@@ -37,8 +37,8 @@ constexpr int kAttemptsMax = 10;  // Kept low, as each attempt may download a sn
 
 absl::Status UsersChangedError() {
   return absl::FailedPreconditionError(
-      "users or roles have changed at the source since its backup was taken, and the API cannot "
-      "copy passwords; leave them as they are during the restore");
+      "users or roles changed on the source after the snapshot was taken, and passwords cannot be "
+      "copied through the API; do not change them during the restore");
 }
 
 // Whether the error is a temporary failure of the source cluster, so that a retry may succeed.
@@ -48,7 +48,7 @@ bool IsTransient(const absl::Status& status) {
 }
 
 absl::Status NothingRestored(const absl::Status& why) {
-  return MakeStatus(why.code(), "{}. Nothing is restored; run the command again{}", Message(why),
+  return MakeStatus(why.code(), "{}. Nothing was restored; run the command again{}", Message(why),
                     absl::IsPermissionDenied(why) ? " with --user=root" : "");
 }
 
@@ -74,13 +74,13 @@ class LiveImport {
     ASSIGN_OR_RETURN(const Revision revision, source_.LatestRevision());
     RETURN_IF_ERROR(BeginRestore(env_, ParentDirectory(download_path_)).status());
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_path_));
-    Say("Downloading a backup.");
+    Say("Downloading a snapshot.");
     RETURN_IF_ERROR(DownloadTo(download_path_));
     extract_ = backup::WithVersionCheck(OpenSnapshotFile(
         env_, download_path_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
     ASSIGN_OR_RETURN(SnapshotInfo verified, extract_({}));
     if (verified.header.revision >= revision) return verified;
-    return absl::AbortedError("the backup came from a member that is behind");
+    return absl::AbortedError("the snapshot came from a lagging member");
   }
 
   // Returns a progress callback that also cancels the import if the watch on the source has ended.
@@ -97,7 +97,7 @@ class LiveImport {
   }
 
   absl::StatusOr<SnapshotInfo> Follow(const std::string& target) {
-    Say("Importing the backup.");
+    Say("Importing the snapshot.");
     ASSIGN_OR_RETURN(SnapshotInfo snapshot, std::exchange(extract_, nullptr)(target));
     RETURN_IF_ERROR(RemoveFile(env_, download_path_));
     ASSIGN_OR_RETURN(state_, StateBuilder::Open(env_, target));
@@ -107,7 +107,7 @@ class LiveImport {
     for (const Lease& lease : store->Leases()) used_leases_.insert(lease.id);
     for (const std::string& warning : std::exchange(snapshot.warnings, {})) Say(warning + ".");
     RETURN_IF_ERROR(feed_->status());
-    Say("Following the changes. To finish, stop all clients that write, and then press Ctrl-C.");
+    Say("Following changes. To finish, stop all writers and then press Ctrl-C.");
     RETURN_IF_ERROR(AppendUntilInterrupt());
 
     finishing_ = true;
@@ -130,9 +130,9 @@ class LiveImport {
     snapshot.sha256 = HexSha256(EncodeManifest(snapshot.header.manifest));
     if (latest > snapshot.header.revision) {
       snapshot.warnings.push_back(fmt::format(
-          "the source has gone on to revision {}, and those changes are not restored. That does no "
-          "harm if leases have expired. If a client still writes, its writes would be lost: then "
-          "stop it, empty the data directory, and run the command again",
+          "the source has advanced to revision {}, and those changes were not restored. This is "
+          "harmless if they are only lease expirations. If a client is still writing, its writes "
+          "would be lost: stop it, empty the data directory and run the command again",
           latest));
     }
     return snapshot;
@@ -147,7 +147,7 @@ class LiveImport {
       // Give up if the watch broke, because a different store may now be at the same address.
       RETURN_IF_ERROR(feed_->status());
       if (!IsTransient(status) || Clock::now() >= until) return status;
-      Say(Text(status) + "; trying again.");
+      Say(Text(status) + "; retrying.");
       std::this_thread::sleep_for(kLagInterval);
     }
   }
@@ -176,7 +176,7 @@ class LiveImport {
   std::string DescribeLag() const {
     const absl::StatusOr<Revision> latest = source_.LatestRevision();
     const Revision own = state_->revision();
-    if (!latest.ok()) return fmt::format("At revision {}; the source does not answer.", own);
+    if (!latest.ok()) return fmt::format("At revision {}; the source is not responding.", own);
     return fmt::format("At revision {}, {} behind.", own, *latest - own);
   }
 
@@ -193,7 +193,7 @@ class LiveImport {
       if (event.type() == mvccpb::Event::DELETE) deleted.push_back(event.kv().key());
     }
     if (!is_included || deleted == last_deletions_) return absl::OkStatus();
-    return absl::AbortedError("the backup was taken in the middle of a large lease revocation");
+    return absl::AbortedError("the snapshot was taken during a large lease revocation");
   }
 
   // Records which keys the snapshot's last revision deleted, for CheckLastRevision().
@@ -223,7 +223,7 @@ class LiveImport {
       if (revision <= known) continue;
       if (revision != state_->revision()) {
         if (revision != state_->revision() + 1) {
-          return Aborted("the source has sent revision {} after {}", revision, state_->revision());
+          return Aborted("the source sent revision {} after {}", revision, state_->revision());
         }
         sub = 0;
       }
@@ -276,7 +276,7 @@ class LiveImport {
 
   absl::Status CatchUpTo(Revision last) {
     if (last < state_->revision()) {
-      return absl::AbortedError("the revision of the source has gone back");
+      return absl::AbortedError("the source's revision went backward");
     }
     Clock::time_point last_advance = Clock::now();
     while (state_->revision() < last) {
@@ -317,7 +317,8 @@ class LiveImport {
       return now.empty() ? absl::OkStatus() : UsersChangedError();
     }
     if (!finishing_) return absl::OkStatus();
-    Say("Downloading another backup, because etcd 3.4 cannot tell whether its users have changed.");
+    Say("Downloading another snapshot, because etcd 3.4 cannot report whether its users have "
+        "changed.");
     RETURN_IF_ERROR(DownloadTo(download_path_));
     ASSIGN_OR_RETURN(std::optional<EtcdReader> file, EtcdReader::Open(env_, download_path_));
     if (!file) return UsersChangedError();
@@ -376,8 +377,7 @@ absl::StatusOr<SnapshotInfo> RunLiveImport(const Session& session, const std::st
     }
     const bool may_succeed = absl::IsAborted(why) || IsTransient(why);
     if (!may_succeed || attempt == kAttemptsMax || Interrupted()) return NothingRestored(why);
-    Warn(
-        fmt::format("{}; starting again in {} s. Do not stop the clients yet", Text(why), attempt));
+    Warn(fmt::format("{}; starting over in {} s. Do not stop the clients yet", Text(why), attempt));
     const Clock::time_point until = Clock::now() + std::chrono::seconds(attempt);
     while (Clock::now() < until) {
       if (Interrupted()) return NothingRestored(why);

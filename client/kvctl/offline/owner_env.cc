@@ -52,7 +52,8 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
       }
       if (errno == EEXIST) {
         return Status::IOError(
-            "a link or another user's file has that name; remove it, or use another path");
+            "a symlink or another user's file already exists at this path; remove it, or use "
+            "another path");
       }
       if (errno == ENOENT) return Status::PathNotFound(std::strerror(errno));
       return errno == ENOSPC ? Status::NoSpace() : Status::IOError(std::strerror(errno));
@@ -117,15 +118,15 @@ class OwnerFileSystem final : public rocksdb::FileSystemWrapper {
   static Status Run(const OwnedPath& path, const std::function<Status(const char*)>& call) {
     // This error remains only if path.Call() refuses to invoke the callback.
     Status status = Status::IOError(
-        "root does not follow a link that another user may have made; remove the link, or use the "
-        "path of its target");
+        "root cannot follow a symlink that another user may have created; remove the symlink or "
+        "use its target path");
     path.Call([&](const char* name) {
       status = call(name);
       // "Permission denied" would puzzle root, so explain that it was acting as another user.
       if (!status.ok() && errno == EACCES && getuid() == 0 && geteuid() != 0) {
         status =
-            Status::IOError(fmt::format("permission denied for user {}; root acts as that user, "
-                                        "who owns a directory of this path",
+            Status::IOError(fmt::format("permission denied for user {}; root acts as that user "
+                                        "because it owns a directory in this path",
                                         UserName(geteuid())));
       }
       return 0;

@@ -42,7 +42,7 @@ absl::StatusOr<backup::Target> TargetOf(std::string_view side,
   backup::Target target{.revision = revision};
   if (!time) return target;
   if (target.revision) {
-    return InvalidArgument("--{0}-time and --{0}-revision both choose a state; remove one", side);
+    return InvalidArgument("--{0}-time and --{0}-revision cannot be used together", side);
   }
   target.time = backup::ParseTargetTime(*time, absl::Now());
   if (target.time) return target;
@@ -61,7 +61,7 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   const uint64_t cluster_id =
       ParseNumber<uint64_t>(arguments.cluster_id.value_or(""), 16).value_or(0);
   if (cluster_id == 0 && arguments.cluster_id) {
-    return InvalidArgument("--cluster-id must be an id that \"kvctl backup list\" prints");
+    return InvalidArgument("--cluster-id must be a cluster ID from \"kvctl backup list\"");
   }
   const auto found = backup::Repository::Find(store.get(), cluster_id, keys, Warn, usual_cluster);
   absl::StatusOr<backup::Planner> planner =

@@ -15,12 +15,12 @@ namespace kv::kvctl {
 
 struct BackupArguments : virtual Arguments {
   std::optional<std::string> key_file =
-      Bind(&key_file, "key-file", "the --backup-key-file of kvd (default: $KVD_BACKUP_KEY_FILE)");
+      Bind(&key_file, "key-file", "backup encryption key file (default: $KVD_BACKUP_KEY_FILE)");
 };
 
 struct ReplayArguments : BackupArguments {
-  std::optional<std::string> cluster_id =
-      Bind(&cluster_id, "cluster-id", "the cluster, if the URL has backups of several");
+  std::optional<std::string> cluster_id = Bind(
+      &cluster_id, "cluster-id", "cluster to use if the URL holds backups of several clusters");
   std::optional<std::string> to_time =
       Bind(&to_time, "to-time", "read the backup up to this time: RFC 3339, or \"10m ago\"");
   std::optional<int64_t> to_revision =
@@ -28,8 +28,9 @@ struct ReplayArguments : BackupArguments {
 };
 
 struct ScratchArguments : ReplayArguments {
-  std::string scratch_dir = Bind(&scratch_dir, "scratch-dir",
-                                 "directory with room for all data (default: $TMPDIR, or /tmp)");
+  std::string scratch_dir =
+      Bind(&scratch_dir, "scratch-dir",
+           "temporary directory with room for all the data (default: $TMPDIR or /tmp)");
 };
 
 // Opens the object store at the URL in the command's only argument, or else at $KVD_BACKUP_URL.

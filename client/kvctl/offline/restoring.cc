@@ -31,12 +31,12 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& argume
   if (bump < 0) return InvalidArgument("--bump-revision must not be negative");
   if (is_live_import && (bump > 0 || marks_compacted)) {
     return InvalidArgument(
-        "--follow keeps the revisions; remove --bump-revision and --mark-compacted");
+        "--follow preserves revisions; remove --bump-revision and --mark-compacted");
   }
   if (marks_compacted != (bump > 0)) {
     return InvalidArgument(
-        "--mark-compacted and --bump-revision must be used together; to keep the revisions, "
-        "use only --bump-revision=0");
+        "--mark-compacted and --bump-revision must be used together; to preserve revisions, use "
+        "only --bump-revision=0");
   }
   return RestoreOptions{.bump = static_cast<uint64_t>(bump), .mark_compacted = marks_compacted};
 }
@@ -58,8 +58,7 @@ absl::StatusOr<Descriptor> LockForRestore(const std::string& data_dir, bool from
   if (from_stream) RETURN_IF_ERROR(CreateDirectories(OwnerEnv(), data_dir));
   Descriptor lock(open(data_dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   if (flock(lock.get(), LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return lock;
-  return Aborted("another restore into {} is running; wait until it has ended, or stop it",
-                 data_dir);
+  return Aborted("another restore into {} is running; wait for it to finish, or stop it", data_dir);
 }
 
 // When root restores into another user's directory, deletes the leftovers of an interrupted restore
@@ -130,22 +129,22 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
                        {"revision", header.revision},
                        {"next_revision", next}};
   if (!is_live_import && source != RestoreSource::kBackup) {
-    text += fmt::format("The backup has the SHA-256 {}.\n", snapshot->sha256);
+    text += fmt::format("Snapshot SHA-256: {}\n", snapshot->sha256);
     fields.emplace_back("sha256", snapshot->sha256);
     if (!arguments.bump_revision) {
       text += fmt::format(
-          "If an earlier restore or recovery has served clients since this backup, these clients "
-          "would miss changes. In that case, empty the directory, and restore again with "
-          "--bump-revision={}; add {} for each further one.\n",
+          "If the cluster has already been restored or recovered since this snapshot was taken, "
+          "its clients would miss changes. In that case, empty the directory and restore again "
+          "with --bump-revision={}, plus {} for each additional restore or recovery.\n",
           2 * kRevisionBump, kRevisionBump);
     }
   }
   text +=
       server_is_waiting
-          ? "The kvd that waits for it now creates the cluster.\n"
+          ? "The waiting kvd process will now bootstrap the cluster.\n"
           : fmt::format(
-                "Next: start kvd with --data-dir={}. It creates a new cluster once all members of "
-                "its --initial-cluster or --join are up. Each of {} an empty data directory.\n",
+                "Next: start kvd with --data-dir={}. It bootstraps a new cluster once all members "
+                "in its --initial-cluster or --join are up. Each of {} an empty data directory.\n",
                 data_dir, is_live_import ? "the others needs" : "them needs this backup or");
   PrintResult(arguments, text, fields);
   return kOk;

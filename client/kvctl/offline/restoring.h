@@ -18,7 +18,7 @@ struct RestoreArguments : virtual Arguments {
       Bind(&data_dir, "data-dir",
            "directory to create (default: $KVD_DATA_DIR, or NAME.kvd; etcdutl: NAME.etcd)");
   std::optional<std::string> name =
-      Bind(&name, "name", "the --name of kvd, for the default of --data-dir", "default");
+      Bind(&name, "name", "member name, used for the default --data-dir", "default");
   std::optional<int64_t> bump_revision =
       Bind(&bump_revision, "bump-revision", "add this number to the revision (etcdutl: 0)",
            "1000000000");
@@ -27,7 +27,7 @@ struct RestoreArguments : virtual Arguments {
            "mark old revisions as compacted; required by --bump-revision", "true");
   std::string initial_cluster =
       Bind(&initial_cluster, "initial-cluster",
-           "the members, if kvd is started without --initial-cluster and --join");
+           "initial members, used if kvd starts without --initial-cluster or --join");
 };
 
 enum class RestoreSource { kFile, kStandardInput, kRunningEtcd, kBackup };

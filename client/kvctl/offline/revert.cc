@@ -100,12 +100,12 @@ struct QuotaNeed {
 };
 
 struct RevertArguments : RangeArguments, ScratchArguments {
-  std::optional<int64_t> rev = Bind(&rev, "rev", "the revision to go back to");
-  bool dry_run = Bind(&dry_run, "dry-run", "only show the plan, with all keys");
-  bool without_lease =
-      Bind(&without_lease, "without-lease", "if a key's lease is gone, write the key without one");
-  bool only_missing =
-      Bind(&only_missing, "only-missing", "only restore deleted keys; leave existing ones alone");
+  std::optional<int64_t> rev = Bind(&rev, "rev", "revision to revert to");
+  bool dry_run = Bind(&dry_run, "dry-run", "print the full plan without changing anything");
+  bool without_lease = Bind(&without_lease, "without-lease",
+                            "restore keys whose lease no longer exists without a lease");
+  bool only_missing = Bind(&only_missing, "only-missing",
+                           "only restore deleted keys; leave existing keys unchanged");
   std::optional<std::string> from_backup =
       Bind(&from_backup, "from-backup", "URL of a continuous backup ('' for $KVD_BACKUP_URL)");
 };
@@ -135,8 +135,9 @@ class Revert {
       const uint64_t origin = job.planner.repository().cluster_id();
       if (!IsSameCluster(origin, cluster) && !arguments_.cluster_id) {
         foreign_cluster_id_ = origin;
-        Warn(fmt::format("the backup is of cluster {:x}, but kvctl is connected to cluster {:x}",
-                         origin, cluster));
+        Warn(fmt::format(
+            "the backup belongs to cluster {:x}, but kvctl is connected to cluster {:x}", origin,
+            cluster));
       }
       Outcome outcome =
           WithScratchState(job, arguments_.scratch_dir, [this](backup::Replay& replay) {
@@ -151,8 +152,8 @@ class Revert {
       }
       return MakeStatus(
           outcome.status().code(),
-          "{}. This is the backup of cluster {:x}; for a state from before a restore, set "
-          "--cluster-id to the earlier cluster, which `kvctl backup list` shows",
+          "{}. This backup belongs to cluster {:x}; to reach a state from before a restore, set "
+          "--cluster-id to the earlier cluster (see `kvctl backup list`)",
           Text(outcome.status()), origin);
     };
     // RunReplayJob expects the URL as the positional argument, and uses $KVD_BACKUP_URL if there is
@@ -168,7 +169,7 @@ class Revert {
   absl::Status Plan() {
     ASSIGN_OR_RETURN(latest_revision_, store_.LatestRevision(range_.key()));
     if (backup_ == nullptr && range_.revision() > latest_revision_) {
-      return InvalidArgument("revision {} does not exist yet; the latest one is {}",
+      return InvalidArgument("revision {} does not exist yet; the latest revision is {}",
                              range_.revision(), latest_revision_);
     }
     // Check the plan against the quotas. If they can't be listed, carry on without them: etcd has
@@ -187,12 +188,14 @@ class Revert {
     }));
     const int64_t unlisted = arguments_.dry_run ? 0 : planned_.total() - kPlanLinesMax;
     std::string text =
-        unlisted > 0 ? fmt::format("... and {} more; --dry-run lists all\n", unlisted) : "";
+        unlisted > 0 ? fmt::format("... and {} more; use --dry-run to list them all\n", unlisted)
+                     : "";
     if (planned_.total() == 0) {
       text += fmt::format("Nothing {} {} revision {}.\n", DescribeKeyRange(arguments_),
-                          arguments_.only_missing ? "is missing since" : "differs from",
+                          arguments_.only_missing ? "has been deleted since" : "differs from",
                           range_.revision());
-      if (range_.range_end().empty()) text += "For all keys that begin with it, add --prefix.\n";
+      if (range_.range_end().empty())
+        text += "To include all keys with this prefix, add --prefix.\n";
     } else {
       text += fmt::format("Plan: restore {}, reset {}, delete {}.\n",
                           CountOfKeys(planned_[kRestore]), planned_[kReset], planned_[kDelete]);
@@ -201,8 +204,8 @@ class Revert {
                 arguments_.dry_run || planned_.written() == 0 ? planned_.Fields() : JsonFields());
     if (planned_[kLeaseGone] > 0) {
       Warn(
-          fmt::format("{} cannot be reverted, because the lease is gone; --without-lease writes "
-                      "such keys without one",
+          fmt::format("{} cannot be reverted because the lease no longer exists; use "
+                      "--without-lease to restore such keys without a lease",
                       CountOfKeys(planned_[kLeaseGone])));
     }
     std::string steps;
@@ -210,32 +213,32 @@ class Revert {
       const std::string flags = need.HigherLimits();
       if (flags.empty()) continue;
       steps += fmt::format("\n  {} {}{}",
-                           need.use.declared() ? "in the members' setting `quotas`:"
+                           need.use.declared() ? "in the members' `quotas` setting:"
                                                : session_.command_line() + " quota set",
                            ShellQuoted(need.use.quota().prefix()), flags);
     }
     if (steps.empty()) return absl::OkStatus();
     return FailedPrecondition(
-        "the plan exceeds a quota, so nothing was changed.{} Have root raise the quota at least "
-        "this far, and run the command again:{}",
+        "the plan exceeds a quota, so nothing was changed.{} As root, raise the quota to at least "
+        "these limits, then run the command again:{}",
         CompactionWarning(), steps);
   }
 
   // Returns a warning not to compact. Compaction is the usual remedy for a full quota or store, but
   // it would destroy the old values that the revert needs, unless those come from a backup.
   const char* CompactionWarning() const {
-    return backup_ != nullptr ? "" : " Do not compact the history, because the old keys are in it.";
+    return backup_ != nullptr ? ""
+                              : " Do not compact the history, because it holds the old values.";
   }
 
   Outcome Write() {
     if (arguments_.dry_run) return kOk;
     if (planned_.written() == 0) return planned_.left_alone() == 0 ? kOk : kError;
     if (foreign_cluster_id_ != 0 && planned_[kReset] + planned_[kDelete] > 0) {
-      return Fail(
-          kError,
-          fmt::format("the backup of another cluster would overwrite or delete keys, so nothing "
-                      "was changed; if that is what you want, add --cluster-id={:x}",
-                      foreign_cluster_id_));
+      return Fail(kError,
+                  fmt::format("nothing was changed, because a backup from another cluster would "
+                              "overwrite or delete keys; to proceed anyway, add --cluster-id={:x}",
+                              foreign_cluster_id_));
     }
     // Ask before overwriting or deleting keys in a range, which may hold more than the user
     // expects. Also ask if the plan is large, or if the backup is from another cluster.
@@ -250,7 +253,7 @@ class Revert {
     std::string text =
         fmt::format("Reverted {} to revision {}", CountOfKeys(done_.written()), range_.revision());
     if (done_.left_alone() > 0)
-      text += fmt::format(", and left {} alone", CountOfKeys(done_.left_alone()));
+      text += fmt::format(" and skipped {}", CountOfKeys(done_.left_alone()));
     PrintResult(arguments_, text + ".\n", done_.Fields());
     if (done_.written() > 0) PrintUndo(session_, arguments_, latest_revision_);
     if (status.ok()) return done_.left_alone() == 0 && !raced_ ? kOk : kError;
@@ -282,7 +285,8 @@ class Revert {
     Pages pages(session_.rpc(), now, session_.call_options());
     const absl::Status status = VisitBothSides(next_old, [&pages] { return pages.Next(); }, visit);
     return kvd::IsCompacted(status)
-               ? InvalidArgument("the cluster was compacted meanwhile; run the command again")
+               ? InvalidArgument(
+                     "the history was compacted during the revert; run the command again")
                : status;
   }
 
@@ -318,18 +322,20 @@ class Revert {
     if (arguments_.without_lease) flags += " --without-lease";
     if (arguments_.dry_run) flags += " --dry-run";
     return InvalidArgument(
-        "compaction has removed revision {0}{1}. A continuous backup may still have it:\n"
+        "revision {0} has been compacted{1}. A continuous backup may still have it:\n"
         "  {2} revert --from-backup URL --key-file FILE --rev {0}{3} {4}",
-        range_.revision(), oldest.ok() ? fmt::format("; the oldest one left is {}", *oldest) : "",
+        range_.revision(),
+        oldest.ok() ? fmt::format("; the oldest available revision is {}", *oldest) : "",
         session_.command_line(), flags, RangeAsArguments(arguments_));
   }
 
   void PrintStep(Action action, const KeyChange& change) const {
     const std::string key = GoQuoted(change.key());
     PrintResult(arguments_,
-                action == kLeaseGone ? fmt::format("skip    {}: its lease {:016x} is gone\n", key,
-                                                   change.before->lease())
-                                     : fmt::format("{:7} {}\n", kActionNames[action], key),
+                action == kLeaseGone
+                    ? fmt::format("skip    {}: its lease {:016x} no longer exists\n", key,
+                                  change.before->lease())
+                    : fmt::format("{:7} {}\n", kActionNames[action], key),
                 arguments_.dry_run
                     ? JsonFields{{"action", kActionNames[action]}, {"key", Base64(change.key())}}
                     : JsonFields());
@@ -383,11 +389,11 @@ class Revert {
     }
     // NotFound means that a lease is gone. Larger batches were split above, so there is one write.
     if (absl::IsNotFound(status)) {
-      LeaveAlone(writes[0], kLeaseGone, "its lease is gone");
+      LeaveAlone(writes[0], kLeaseGone, "its lease no longer exists");
       return absl::OkStatus();
     }
     if (absl::IsResourceExhausted(status) && answer.outcome == client::WriteOutcome::kNotDone) {
-      return FailedPrecondition("{}; raise that limit, and run the command again",
+      return FailedPrecondition("{}; raise that limit and run the command again",
                                 Text(status).substr(0, Text(status).find(kAdviceSeparator)));
     }
     RETURN_IF_ERROR(StatusOf(answer));
@@ -399,7 +405,7 @@ class Revert {
       if (answer.response.responses(i++).response_txn().succeeded()) {
         ++done_[write.action];
       } else {
-        LeaveAlone(write, kChangedMeanwhile, "it has changed meanwhile");
+        LeaveAlone(write, kChangedMeanwhile, "it was modified concurrently");
       }
     }
     return absl::OkStatus();
@@ -437,7 +443,7 @@ class Revert {
 
   void LeaveAlone(const GuardedWrite& write, Action action, std::string_view why) {
     ++done_[action];
-    Warn(fmt::format("left {} alone, because {}", GoQuoted(write.key()), why));
+    Warn(fmt::format("skipped {} because {}", GoQuoted(write.key()), why));
   }
 
   const RevertArguments& arguments_;
@@ -463,17 +469,17 @@ Outcome RevertKeys(const RevertArguments& arguments) {
   const ScratchArguments backup;
   for (const Flag& flag : backup.flags) {
     if (from_backup || !arguments.Given(flag.field)) continue;
-    return InvalidArgument("--{} needs --from-backup", flag.name);
+    return InvalidArgument("--{} requires --from-backup", flag.name);
   }
   const bool has_target = arguments.to_time || arguments.to_revision;
   if (from_backup && has_target == arguments.rev.has_value()) {
     return InvalidArgument(
-        "--from-backup needs exactly one of --rev, --to-revision and --to-time; `kvctl backup "
+        "--from-backup requires exactly one of --rev, --to-revision and --to-time; `kvctl backup "
         "history` shows revisions and times");
   }
   if (!has_target && arguments.rev.value_or(0) <= 0) {
     return InvalidArgument(
-        "revert needs --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
+        "revert requires --rev with a revision of 1 or more; `kvctl history KEY` shows revisions");
   }
   ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
   range.set_revision(arguments.rev.value_or(0));
@@ -491,26 +497,27 @@ void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t 
 }
 
 Command RevertCommand() {
-  return {.name = "revert",
-          .summary = "Undoes deletions and changes: makes keys what they were at a revision",
-          .arguments = "<key> [range_end]",
-          .text =
-              "Restores deleted keys, resets changed ones, and deletes newer ones. These are new\n"
-              "writes, in several transactions. A key that changes meanwhile is left alone, and\n"
-              "so is a key whose lease is gone. Then the exit code is 1.\n\n"
-              "If standard input and output are terminals, the plan needs a yes when it has more\n"
-              "than 100 keys, or resets or deletes keys of a range. To read the whole plan\n"
-              "first, use --dry-run.\n\n"
-              "To undo a deletion, find its revision with `kvctl history KEY`, and revert to the\n"
-              "revision before it. --only-missing then keeps all that was written since.\n\n"
-              "After a compaction, --from-backup reads the old keys from a continuous backup.\n"
-              "`kvctl backup history` shows its revisions. --to-time can then replace --rev.\n\n"
-              "Examples:\n"
-              "  kvctl revert greeting --rev 1000\n"
-              "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
-              "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
-          .run = WithUsageCheck(RevertKeys),
-          .suggested_for = {"undo", "undelete", "rollback"}};
+  return {
+      .name = "revert",
+      .summary = "Revert keys to their state at an earlier revision",
+      .arguments = "<key> [range_end]",
+      .text =
+          "Restores deleted keys, resets modified keys and deletes keys created since the\n"
+          "revision, using ordinary writes in several transactions. Keys that are modified\n"
+          "concurrently or whose lease no longer exists are skipped, and the exit code is 1.\n\n"
+          "On a terminal, kvctl asks for confirmation if the plan has more than 100 keys, or\n"
+          "if it resets or deletes keys in a range. Use --dry-run to review the full plan.\n\n"
+          "To undo a deletion, find its revision with `kvctl history KEY` and revert to the\n"
+          "revision before it. Add --only-missing to keep everything written since.\n\n"
+          "If the revision has been compacted, use --from-backup to read the old keys from a\n"
+          "continuous backup. Find the revision with `kvctl backup history`, or use --to-time\n"
+          "instead of --rev.\n\n"
+          "Examples:\n"
+          "  kvctl revert greeting --rev 1000\n"
+          "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
+          "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
+      .run = WithUsageCheck(RevertKeys),
+      .suggested_for = {"undo", "undelete", "rollback"}};
 }
 
 }  // namespace kv::kvctl

@@ -48,8 +48,8 @@ SnapshotSource ChooseSnapshotSource(const Session& session) {
   read.set_count_only(true);
   SnapshotSource best{.client = session.Connect(),
                       .warning =
-                          "no member has confirmed in time that its state is the newest, so "
-                          "the snapshot may lack acknowledged writes"};
+                          "no member confirmed in time that it is up to date, so the snapshot may "
+                          "be missing acknowledged writes"};
   uint64_t best_index = 0;
   for (const std::string& endpoint : session.options().endpoints) {
     auto member = session.Connect(endpoint);
@@ -62,11 +62,12 @@ SnapshotSource ChooseSnapshotSource(const Session& session) {
     const int64_t time_ms =
         (*member)->CallAndWait(client::kNodeStatus, {}, call).response.log().time_ms();
     best.warning = fmt::format(
-        "{} {}, so the snapshot may lack acknowledged writes. It has revision {}, the state of {}. "
-        "\"kvctl recover plan\" shows where the newest state is",
+        "{} {}, so the snapshot may be missing acknowledged writes. It is at revision {}, as of "
+        "{}. Run \"kvctl recover plan\" to find the latest state",
         endpoint,
-        status.leader() == 0 ? "has no leader"
-                             : fmt::format("could not confirm its state ({})", Message(confirmed)),
+        status.leader() == 0
+            ? "has no leader"
+            : fmt::format("could not confirm that it is up to date ({})", Message(confirmed)),
         status.header().revision(),
         time_ms == 0 ? "an unknown time" : backup::TimeText(absl::FromUnixMillis(time_ms)));
     best.client = *std::move(member);
@@ -78,7 +79,7 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("snapshot save expects one argument");
   const std::string& path = arguments.rest.front();
   if (path == "-" && isatty(STDOUT_FILENO) != 0) {
-    return InvalidArgument("standard output is a terminal; redirect it into a file or a program");
+    return InvalidArgument("standard output is a terminal; redirect it to a file or pipe");
   }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   if (path != "-" && access(path.c_str(), F_OK) == 0) {
@@ -143,8 +144,7 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
     if (count < 0) return UnknownError("cannot read standard input: {}", std::strerror(errno));
     if (count == 0 && bytes == 0) {
       return InvalidArgument(
-          "standard input is empty; redirect the backup into it, and give \"kubectl exec\" the "
-          "flag -i");
+          "standard input is empty; pipe the snapshot into it (\"kubectl exec\" requires -i)");
     }
     if (count == 0) return file.Finish();
     RETURN_IF_ERROR(file.Append({buffer.data(), static_cast<size_t>(count)}));
@@ -154,10 +154,12 @@ absl::Status SpoolStandardInput(const std::string& path, ProgressLine& line) {
 }
 
 struct SnapshotRestoreArguments : RestoreArguments {
-  bool follow = Bind(&follow, "follow", "restore from a running etcd, until an interrupt");
+  bool follow =
+      Bind(&follow, "follow", "restore from a running etcd and follow its changes until Ctrl-C");
   bool skip_hash_check =
-      Bind(&skip_hash_check, "skip-hash-check", "do not verify the SHA-256 of the file");
-  std::string wal_dir = Bind(&wal_dir, "wal-dir", "not needed: the log is in the data directory");
+      Bind(&skip_hash_check, "skip-hash-check", "skip verifying the file's SHA-256 checksum");
+  std::string wal_dir =
+      Bind(&wal_dir, "wal-dir", "ignored; the log is stored in the data directory");
 };
 
 absl::StatusOr<SnapshotInfo> RestoreFile(const SnapshotRestoreArguments& arguments,
@@ -209,11 +211,12 @@ Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
   const std::string& source = arguments.rest.front();
   if (!arguments.follow && (source.starts_with("http://") || source.starts_with("https://"))) {
     return InvalidArgument(
-        "{} is no file; add --follow to restore from a running store, or save a backup first",
+        "{} is not a file; add --follow to restore from a running cluster, or save a snapshot "
+        "first",
         source);
   }
   if (source == "-" && isatty(STDIN_FILENO) != 0) {
-    return InvalidArgument("standard input is a terminal; redirect the backup into it");
+    return InvalidArgument("standard input is a terminal; pipe the snapshot into it");
   }
   if (arguments.follow) {
     return RunRestore(arguments, RestoreSource::kRunningEtcd,
@@ -226,18 +229,20 @@ Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
 }
 
 struct ConvertArguments : Arguments {
-  std::string to = Bind(&to, "to", "format of the new file: etcd", "", 0, "etcd");
+  std::string to = Bind(&to, "to", "output format: etcd", "", 0, "etcd");
 };
 
 Outcome ConvertSnapshot(const ConvertArguments& arguments) {
-  if (arguments.to != "etcd") return InvalidArgument("snapshot convert needs --to=etcd");
+  if (arguments.to != "etcd") return InvalidArgument("snapshot convert requires --to=etcd");
   const std::string& path = arguments.rest[0];
   const std::string& target = arguments.rest[1];
   if (path == "-" || target == "-") {
-    return InvalidArgument("snapshot convert cannot use standard input or output; name two files");
+    return InvalidArgument(
+        "snapshot convert cannot use standard input or output; specify two files");
   }
   if (IsEtcdFile(OwnerEnv(), path)) {
-    return Fail(kError, fmt::format("{} is a file of etcd already; use it as it is", path));
+    return Fail(kError,
+                fmt::format("{} is already in etcd's format and needs no conversion", path));
   }
   CreatePrivateFiles();
   CatchInterrupts();  // An interrupt must not leave temporary files behind.
@@ -248,7 +253,7 @@ Outcome ConvertSnapshot(const ConvertArguments& arguments) {
   PrintResult(
       arguments,
       fmt::format("Converted {} keys at revision {} into {}.\n"
-                  "Next: run \"etcdutl snapshot restore {}\" for each member of etcd.\n",
+                  "Next: run \"etcdutl snapshot restore {}\" for each etcd member.\n",
                   snapshot->header.keys, snapshot->header.revision, target, target),
       {{"file", target}, {"keys", snapshot->header.keys}, {"revision", snapshot->header.revision}});
   return kOk;
@@ -257,30 +262,30 @@ Outcome ConvertSnapshot(const ConvertArguments& arguments) {
 Command RestoreCommand() {
   return {
       .name = "restore",
-      .summary = "Restores a backup of kvd or etcd into a new data directory",
+      .summary = "Restore a kvd or etcd snapshot into a new data directory",
       .arguments = "<filename | - | endpoints>",
       .text =
-          "The file is a backup of kvd or of etcd 3.4 to 3.7, or the data directory of a stopped "
-          "etcd. With -, the\nbackup is read from standard input.\n\n"
-          "Restore the same backup on one member or on several, and leave the data directories of "
-          "the others empty.\nThen start all members. They create a new cluster with the keys, "
-          "leases and users of the backup.\n\n"
-          "By default the revision is raised and older revisions are marked as compacted, so that "
-          "clients of the old\ncluster notice the restore and read everything again. (etcdutl does "
-          "this only if --bump-revision is set.)\nUse --bump-revision=0 for a move, if all clients "
-          "stopped writing before the backup was taken.\n\n"
-          "With --follow, the argument names a running etcd. Its data is imported while it serves, "
-          "and each change\nis appended with its revision. Stop the clients that write, then press "
-          "Ctrl-C: the restore ends at\netcd's revision. Follow on one member only.\n\n"
+          "The source is a snapshot from kvd or etcd 3.4 to 3.7, or the data directory of a\n"
+          "stopped etcd. Use - to read the snapshot from standard input.\n\n"
+          "Restore the same snapshot on one or more members, leave the other data directories\n"
+          "empty, and start all members. They bootstrap a new cluster with the snapshot's keys,\n"
+          "leases and users.\n\n"
+          "By default, the revision is bumped and older revisions are marked as compacted, so\n"
+          "that existing clients notice the restore and reload their data. (etcdutl does this\n"
+          "only with --bump-revision.) For a migration, use --bump-revision=0 if all clients\n"
+          "stopped writing before the snapshot was taken.\n\n"
+          "With --follow, the source is a running etcd. kvctl imports its data while it stays\n"
+          "online, then copies each change with its original revision. Stop all writers and\n"
+          "press Ctrl-C to finish at etcd's current revision. Run this on one member only.\n\n"
           "Examples:\n"
           "  kvctl snapshot restore backup.db --data-dir=/var/lib/kvd\n"
           "  kvctl snapshot restore https://etcd:2379 --follow --cacert=ca.crt "
           "--data-dir=/var/lib/kvd",
       .flags = {{"initial-cluster-token", cli::Type::kString,
-                 "not needed: a new cluster has random IDs"},
+                 "ignored; a new cluster gets random IDs"},
                 {"initial-advertise-peer-urls", cli::Type::kString,
-                 "not needed: --initial-cluster has the URLs"},
-                {"initial-memory-map-size", cli::Type::kString, "not needed: kvd maps no file"}},
+                 "ignored; the URLs come from --initial-cluster"},
+                {"initial-memory-map-size", cli::Type::kString, "ignored; kvd does not use mmap"}},
       .run = RestoreSnapshot,
       .offline = true};
 }
@@ -290,18 +295,18 @@ Command RestoreCommand() {
 Command SnapshotCommand() {
   const Command save{
       .name = "save",
-      .summary = "Saves a backup of the cluster's data to a file",
+      .summary = "Save a snapshot of the cluster's data to a file",
       .arguments = "<filename | ->",
       .text =
-          "Copies the data of one member at one revision. The file is created only after the whole "
-          "backup was\nreceived and its SHA-256 is correct. There is no time limit unless "
-          "--command-timeout is given.\nWith -, the backup goes to standard output, and only the "
-          "exit code says whether it is complete.\n\n"
+          "Downloads one member's data at a single revision. The file is created only once the\n"
+          "download is complete and its SHA-256 checksum matches. There is no timeout unless you\n"
+          "set --command-timeout. With -, the snapshot goes to standard output, so check the\n"
+          "exit code to know whether it is complete.\n\n"
           "Examples:\n"
           "  kvctl snapshot save backup.db",
       .run = SaveSnapshot};
   const Command status{.name = "status",
-                       .summary = "Verifies a backup file and shows its contents",
+                       .summary = "Verify a snapshot file and show a summary",
                        .arguments = "<filename>",
                        .text =
                            "Columns: hash, revision, total keys, total size, version, as in "
@@ -309,17 +314,18 @@ Command SnapshotCommand() {
                        .run = ShowSnapshotStatus};
   const Command convert{
       .name = "convert",
-      .summary = "Converts a backup of kvd to a backup of etcd",
+      .summary = "Convert a kvd snapshot to etcd's format",
       .arguments = "<filename> <new filename>",
       .text =
-          "The new file has the same keys, revisions, leases and users. etcdutl 3.6 and 3.7 "
-          "restore it.\nTemporary files beside it need about twice the size of the backup.\n\n"
+          "The new file has the same keys, revisions, leases and users, and can be restored with\n"
+          "etcdutl 3.6 or 3.7. Temporary files in its directory need about twice the size of\n"
+          "the snapshot.\n\n"
           "Examples:\n"
           "  kvctl snapshot convert backup.db --to etcd etcd.db",
       .run = WithUsageCheck(ConvertSnapshot),
       .offline = true};
   return {.name = "snapshot",
-          .summary = "Saves, verifies, restores and converts backups",
+          .summary = "Save, verify, restore and convert snapshots",
           .children = {convert, RestoreCommand(), save, status}};
 }
 

@@ -48,7 +48,7 @@ std::string CorruptObjectName(const Repository& repository, const absl::Status& 
 }
 
 absl::Status NoSpaceError() {
-  return absl::ResourceExhaustedError("the disk of this member is short of space; enlarge it");
+  return absl::ResourceExhaustedError("this member is low on disk space; enlarge its disk");
 }
 
 std::string CheckpointPath(const Parts& parts) { return parts.directory + "/base"; }
@@ -149,7 +149,7 @@ absl::Status BaseManager::TryWork() {
   // eventually replace the good ones. This applies whichever member the alarm names, because that
   // member may be the only one with correct data.
   if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
-    return absl::FailedPreconditionError("no base is made while the alarm CORRUPT is raised");
+    return absl::FailedPreconditionError("cannot create a base while the CORRUPT alarm is active");
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
   const absl::Duration now = parts_.runtime.Uptime();
   absl::Status made;
@@ -167,8 +167,8 @@ absl::Status BaseManager::TryWork() {
                                                 options.verify_interval != absl::ZeroDuration()));
     if (!reason.empty()) {
       if (backoff_ == absl::ZeroDuration())
-        spdlog::info("backup: making a base, because {}", reason);
-      made = AddContext("cannot make a base", BeginBase(repository, inventory.bases));
+        spdlog::info("backup: creating a base because {}", reason);
+      made = AddContext("cannot create a base", BeginBase(repository, inventory.bases));
       if (made.ok() || corrupt_ || NeedsCheck()) return made;
     }
   }
@@ -179,7 +179,7 @@ absl::Status BaseManager::TryWork() {
       absl::AbsDuration(parts_.Now() - findings().verified) < options.verify_interval) {
     verification_status_ = absl::OkStatus();
   } else if (now >= next_verification_) {
-    verification_status_ = AddContext("the verification has failed", Verify(repository));
+    verification_status_ = AddContext("verification failed", Verify(repository));
   }
   return made;
 }
@@ -197,7 +197,7 @@ absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool 
   BackupHead head;
   {
     const MutexLock lock(mutex_);
-    if (interrupted_) return absl::AbortedError("the turn has ended");
+    if (interrupted_) return absl::AbortedError("this member is no longer the uploader");
     head = *head_;
     head.promised = std::max(head.promised, findings_.promised);
     if (findings_.chain_end) head.corrupt = findings_.corrupt;
@@ -243,19 +243,19 @@ absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool 
     found.verified = LastVerified(chain, inventory.verifications);
   });
   changed_();
-  if (diverged) return absl::AbortedError("the archive has objects of another history");
+  if (diverged) return absl::AbortedError("the backup contains objects from a different history");
   return inventory;
 }
 
 std::string BaseManager::WhyNewBase(const Repository& repository, const Inventory& inventory) {
   const std::vector<Base>& bases = inventory.bases;
   const std::vector<Verification>& verifications = inventory.verifications;
-  if (corrupt_) return "the verification has found damage";
-  if (bases.empty()) return "the backup has none that is usable";
+  if (corrupt_) return "verification found corruption";
+  if (bases.empty()) return "the backup has no usable base";
   const Base& newest = bases.back();
   if (newest_.serial != newest.serial) newest_since_ = parts_.runtime.Uptime();
   newest_ = newest;
-  if (newest.serial != inventory.listed_bases.back().serial) return "the newest one is not usable";
+  if (newest.serial != inventory.listed_bases.back().serial) return "the latest base is not usable";
   const Chain chain = FindChains({newest}, inventory.segments, {}).front();
   const Index applied = parts_.kv_store.applied().index;
   if (const Findings found = findings();
@@ -265,12 +265,12 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
   // This member lags behind the newest base, so it could only create an older one.
   if (newest.at.index > applied) return "";
   if (newest.at.index < parts_.backend.LastMismatch())
-    return "the newest one may be a copy of a wrong state";
-  if (inventory.newest.key_id != repository.keys().id()) return "the key has changed";
+    return "the latest base may contain inconsistent data";
+  if (inventory.newest.key_id != repository.keys().id()) return "the encryption key has changed";
   if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
   const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);
   // Renew even an unchanged base, because the store may move old objects to cold storage.
-  if (age >= parts_.options.retention) return "the newest one is older than the retention";
+  if (age >= parts_.options.retention) return "the latest base is older than the retention period";
   // Renew an old base, so that older states can expire. That is pointless if the cluster is idle
   // and every base either holds the current state or would be kept anyway.
   const bool is_old = age >= BaseInterval(parts_.options.retention);
@@ -282,7 +282,7 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
             : verifications.back().IsOf(base);
     return base.at.index == applied || (&base != &newest && kept_by_retention);
   });
-  return is_old && !is_only_state ? "the newest one is old" : "";
+  return is_old && !is_only_state ? "the latest base is due for renewal" : "";
 }
 
 absl::Status BaseManager::BeginBase(const Repository& repository, std::vector<Base> usable) {
@@ -312,18 +312,18 @@ absl::Status BaseManager::BeginBase(const Repository& repository, std::vector<Ba
 }
 
 absl::Status BaseManager::ContinueBase() {
-  if (!upload_may_continue_()) return AddContext("cannot make a base", NoSpaceError());
+  if (!upload_may_continue_()) return AddContext("cannot create a base", NoSpaceError());
   const absl::StatusOr<bool> complete = upload_->Step();
   parts_.backend.CheckSourceFiles(complete.status());
-  if (!complete.value_or(false)) return AddContext("cannot make a base", complete.status());
-  spdlog::info("backup: the base is complete: revision={} bytes={} uploaded_bytes={} took={}ms",
+  if (!complete.value_or(false)) return AddContext("cannot create a base", complete.status());
+  spdlog::info("backup: base uploaded: revision={} bytes={} uploaded_bytes={} took={}ms",
                upload_->base().at.revision, upload_->bytes(), upload_->uploaded_bytes(),
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - upload_begun_));
   if (corrupt_) {
     corrupt_ = false;
     verification_status_ = absl::DataLossError(
-        "a verification has found damage, so older states may be lost; a new base was made, and "
-        "\"kvctl backup verify\" checks it");
+        "verification found corruption, so older states may be lost; a new base was created, which "
+        "you can check with \"kvctl backup verify\"");
   }
   // Allow a verification right away, because the new base may begin an unverified chain.
   if (verification_status_.ok()) next_verification_ = {};
@@ -354,8 +354,8 @@ absl::Status BaseManager::Verify(const Repository& repository) {
   next_verification_ = begun + interval / kVerificationTries;
   if (parts_.options.spare_bytes() < parts_.kv_store.mvcc()->SizeOnDisk() * 3 / 2) {
     return absl::ResourceExhaustedError(
-        "the disk has no room for a second copy of the data; enlarge it, or run \"kvctl backup "
-        "verify\" regularly on another machine");
+        "not enough disk space for a second copy of the data; enlarge the disk, or run \"kvctl "
+        "backup verify\" regularly on another machine");
   }
   // No base can be created during a verification, so cancel it if the backup develops a gap that
   // needs a new base, or if it runs too long.
@@ -382,7 +382,7 @@ absl::Status BaseManager::Verify(const Repository& repository) {
   Report([this](Findings& found) { found.verified = parts_.Now(); });
   changed_();
   COVER("backup.verified");
-  spdlog::info("backup: verified by a restore: took={}ms",
+  spdlog::info("backup: verification succeeded: took={}ms",
                absl::ToInt64Milliseconds(parts_.runtime.Uptime() - begun));
   return absl::OkStatus();
 }

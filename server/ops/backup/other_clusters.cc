@@ -59,7 +59,7 @@ void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
   if (is_concurrent && concurrent_.insert(id).second) {
     spdlog::warn(
         "backup: cluster {:x} has also uploaded to this URL; give each cluster its own "
-        "--backup-url, and then move {} out of the backup if that cluster is a copy",
+        "--backup-url, then move {} out of the backup if that cluster is a copy",
         id, repository.UrlOf(""));
   }
 }

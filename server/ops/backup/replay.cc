@@ -81,7 +81,8 @@ absl::Status Replay::Make() {
   }
   if (machine_->store().applied_state().revision != plan_.end.revision) {
     return DataLoss(
-        "a forged name under {} claims revision {}; \"kvctl backup list\" with the key finds it",
+        "a forged object name under {} claims revision {}; run \"kvctl backup list\" with the key "
+        "to find it",
         planner_.repository().UrlOf(""), plan_.end.revision);
   }
   return options_.verify ? ReadValues() : absl::OkStatus();
@@ -118,7 +119,7 @@ absl::Status Replay::Download(const std::string& path) {
     RETURN_IF_ERROR(planner_.repository().Get(object, append));
     if (crc32c != expected.crc32c) {
       return CorruptObject(planner_.repository().UrlOf(object),
-                           "is not the file that its base lists");
+                           "does not match the checksum in its base's manifest");
     }
     RETURN_IF_ERROR(file.Finish());
   }
@@ -142,7 +143,7 @@ absl::Status Replay::OpenBase() {
   ASSIGN_OR_RETURN(machine_, KvStateMachine::OpenSnapshot(std::move(machine), snapshot));
   if (machine_->applied().index != plan_.base.at.index) {
     return CorruptObject(planner_.repository().UrlOf(plan_.base.Name()),
-                         "does not have the state that its name promises");
+                         "does not contain the state that its name indicates");
   }
   return CompareHash(plan_.manifest.hash, plan_.base.Name());
 }
@@ -152,7 +153,7 @@ absl::Status Replay::ApplySegment(const Segment& segment) {
   const auto mismatch = [&](Index index) {
     return CorruptObject(
         planner_.repository().UrlOf(segment.Name()),
-        fmt::format("does not continue the state before it: the digest differs at log entry {}",
+        fmt::format("does not follow from the preceding state: the digest differs at log entry {}",
                     index));
   };
   const Index first = plan_.base.at.index;
@@ -197,11 +198,10 @@ absl::Status Replay::CompareHash(uint32_t recorded, const std::string& object) {
   ASSIGN_OR_RETURN(const uint32_t hash, view.HashState());
   hashed_revision_ = view.revision();
   if (hash == recorded) return absl::OkStatus();
-  return CorruptObject(
-      planner_.repository().UrlOf(object),
-      fmt::format("leads to other keys, leases or users than the cluster had at revision {}: their "
-                  "hash is {:08x} instead of {:08x}",
-                  view.revision(), hash, recorded));
+  return CorruptObject(planner_.repository().UrlOf(object),
+                       fmt::format("produces different keys, leases or users than the cluster had "
+                                   "at revision {}: their hash is {:08x} instead of {:08x}",
+                                   view.revision(), hash, recorded));
 }
 
 // Reads every value to verify its checksum. HashState isn't enough, because for large values it

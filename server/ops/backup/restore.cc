@@ -36,7 +36,7 @@ absl::Status BeginAboveClusters(ObjectStore& store, RestoreOptions& options) {
   options.above = std::min(options.above, kRevisionMax / 2);
   if (status.ok()) return status;
   return MakeStatus(status.code(),
-                    "the restored cluster may repeat the revisions of another one under {}: {}",
+                    "the restored cluster may reuse the revisions of another cluster under {}: {}",
                     store.UrlOf(""), Message(status));
 }
 

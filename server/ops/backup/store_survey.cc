@@ -112,7 +112,7 @@ void StoreSurvey::ReadStore(const std::shared_ptr<Request>& request, uint64_t fi
     if (end.absent && !in_pod && url.starts_with("file://") &&
         !FileExists(context_.env, url.substr(url.find('/') + 2)).value_or(false)) {
       end.absent = false;
-      end.error = fmt::format("the folder of {} does not exist; mount it, or create it", url);
+      end.error = fmt::format("the directory {} does not exist; mount or create it", url);
     }
     add(std::move(end));
   } else {

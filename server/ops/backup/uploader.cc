@@ -88,7 +88,8 @@ void Uploader::Round() {
   const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? head_authenticity_ : status));
-  if (error.empty() && !published_.error.empty()) spdlog::info("backup: the store works again");
+  if (error.empty() && !published_.error.empty())
+    spdlog::info("backup: the backup storage has recovered");
   published_ = {.head = stored_,
                 .complete_at = complete ? parts_.Now() : published_.complete_at,
                 .error = error,
@@ -138,8 +139,8 @@ absl::Status Uploader::TryRound() {
   if (!encrypts_ && !head_authenticity_.ok()) {
     uploads_ = false;
     return FailedPrecondition(
-        "{} is encrypted, so this member uploads nothing without a key; set --backup-key-file, or "
-        "use a new --backup-url",
+        "{} is encrypted, so this member cannot upload without a key; set --backup-key-file or use "
+        "a new --backup-url",
         repository.UrlOf(""));
   }
   // The timeline matches this member's log if it ends at head_, or if it was emptied after this
@@ -189,7 +190,7 @@ absl::Status Uploader::ChooseTimeline() {
     lowest_timeline_ = timeline_ = found.own.back();
   } else if (starts_new_timeline) {
     lowest_timeline_ = timeline_ = found.unused;
-    spdlog::warn("backup: the history has forked; this cluster begins timeline {:x}", TimelineId());
+    spdlog::warn("backup: the history has forked; starting new timeline {:x}", TimelineId());
   } else if (!HasJoinedTimeline() && !found.all.empty()) {
     timeline_ = std::max(timeline_, found.all.back());
   }
@@ -255,7 +256,7 @@ absl::Status Uploader::LeaveTimeline(const Repository& repository,
   }
   return FailedPrecondition(
       "{} has log entries that this member does not have; if they come from a copy of the cluster, "
-      "the leader begins a new timeline",
+      "the leader will start a new timeline",
       repository.UrlOf(""));
 }
 
@@ -280,7 +281,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   // The stored `head` went backwards, because of a delayed write or lost objects. Clear the
   // findings of the base manager, so that it checks the store again.
   if (!is_authentic) {
-    spdlog::warn("backup: {}; check that the store is intact and mounted",
+    spdlog::warn("backup: {}; check that the backup storage is intact and mounted",
                  Message(found.authentic));
   }
   bases_.Follow(std::nullopt);
@@ -373,8 +374,8 @@ absl::Status Uploader::MoveHead(const Repository& repository, const Point& to, u
   if (HasJoinedTimeline()) {
     COVER("backup.gap");
     spdlog::warn(
-        "backup: this member cannot upload the log entries {} to {}, because it was restarted or "
-        "its journal was full; unless another member has them, the backup has a gap after {}",
+        "backup: this member cannot upload log entries {} to {} because it was restarted or its "
+        "journal was full; unless another member has them, the backup has a gap after {}",
         head_.last.index + 1, to.index, PointText(head_.last));
   }
   head_.gap_after = head_.last.index;
@@ -410,7 +411,7 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   if (head_ == stored_ && head_authenticity_.ok()) return absl::OkStatus();
   RETURN_IF_ERROR(repository.WriteHead(head_));
   if (stored_.uploader != head_.uploader) {
-    spdlog::info("backup: this member uploads now: url={}", repository.UrlOf(""));
+    spdlog::info("backup: this member is now the uploader: url={}", repository.UrlOf(""));
   }
   stored_ = head_;
   stored_since_ = parts_.runtime.Uptime();

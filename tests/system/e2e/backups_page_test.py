@@ -86,7 +86,7 @@ def test_the_first_source_of_each_setting_counts(site, stack):
     s3, dead = stack.enter_context(FakeS3()), "http://127.0.0.1:1"
 
     def reaches(url, **variables):
-        assert "there is no backup" in refusal("list", url, **variables)
+        assert "no backup found" in refusal("list", url, **variables)
 
     reaches(s3.url, AWS_ENDPOINT_URL_S3=dead)
     reaches("s3://backups", AWS_ENDPOINT_URL_S3=s3.endpoint, AWS_ENDPOINT_URL=dead)
@@ -99,7 +99,7 @@ def test_the_first_source_of_each_setting_counts(site, stack):
     )
     home = {"HOME": site.folder, "AWS_SHARED_CREDENTIALS_FILE": ""}
     reaches(s3.url, **home, **NO_KEYS, AWS_WEB_IDENTITY_TOKEN_FILE="/nonexistent", AWS_ROLE_ARN=s3.role)
-    assert "access key id" in refusal("list", s3.url, **home, AWS_ACCESS_KEY_ID="other")
+    assert "access key ID" in refusal("list", s3.url, **home, AWS_ACCESS_KEY_ID="other")
     authority, tls = Authority(site.folder / "ca"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     pair = authority.issue("s3")
     tls.load_cert_chain(pair.cert, pair.key)
@@ -124,10 +124,10 @@ def test_damage_leads_to_a_new_base(site):
     site.restart(*flags(site.url))
     write(site.cluster, "put", "k", "v")
     damage().unlink()
-    site.member.await_log("the base is complete", times=2)
+    site.member.await_log("base uploaded", times=2)
     damage()
     site.restart(*flags(site.url, verify="24h"))
-    site.member.await_log(r"(?s)has found damage.* bytes=(\d+) uploaded_bytes=\1 ")
+    site.member.await_log(r"(?s)found corruption.* bytes=(\d+) uploaded_bytes=\1 ")
     backup("verify", site.url)
 
 
@@ -171,11 +171,11 @@ def test_a_key_is_added_and_changed(site):
     write(site.cluster, "put", "k", "last")
     key, new = new_key(site.folder / "key"), new_key(site.folder / "new")
     site.restart(*flags(site.url, key))
-    site.member.await_log("the base is complete", times=2)
-    assert "leave out the key file" in refusal("export", site.url, f"--key-file={key}", f"--to-revision={plain}")
+    site.member.await_log("base uploaded", times=2)
+    assert "omit the key file" in refusal("export", site.url, f"--key-file={key}", f"--to-revision={plain}")
     assert exported(site.url, f"--to-revision={plain}") == {"k": b"plain"}
     replace(key, new.read_text() + key.read_text())
-    site.member.await_log("the base is complete", times=3)
+    site.member.await_log("base uploaded", times=3)
     revision = write(site.cluster, "put", "k", "new")
     site.restart(*flags(site.url, key), "--backup-retention=1s")
     await_condition("the older states to expire", lambda: chains(site.url)[0]["from_revision"] == revision)
@@ -188,7 +188,7 @@ def test_a_shorter_retention_makes_room_in_a_full_store(site, stack):
     site.restart(*flags(s3.url, key))
     write(site.cluster, "put", "k", "1")
     replace(key, backup("key") + key.read_text())
-    site.member.await_log("the base is complete", times=2)
+    site.member.await_log("base uploaded", times=2)
     s3.fault = lambda r: r.command == "PUT" and not s3.count("^DELETE .*/files/") and (403, "QuotaExceeded")
     site.cluster.kvctl("put", "k", "2")
     site.await_status("the bucket is full")

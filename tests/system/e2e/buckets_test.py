@@ -70,7 +70,7 @@ class Bucket:
         backup("verify", url, **variables)
 
     def reaches(self, url, **variables):
-        assert "there is no backup" in refusal("list", url, **variables)
+        assert "no backup found" in refusal("list", url, **variables)
 
     def check_role(self, **variables):
         """The proxy is dead, and only the bucket is an exception."""
@@ -120,7 +120,7 @@ def test_only_requests_that_create_an_object_ask_for_encryption(bucket):
     assert seen == {(True, "aws:kms", key), (False, None, None)}
     assert chains(f"{bucket.s3.url}&sse=AES256")
     for wrong in "sse=", "sse=rot13", "sse=AES256&sse-kms-key-id=k", "sse=aws:kms&sse-kms-key-id=a%0Ab":
-        assert "write sse=AES256" in backup("list", f"{bucket.s3.url}&{wrong}", status=128)
+        assert "use sse=AES256" in backup("list", f"{bucket.s3.url}&{wrong}", status=128)
 
 
 def test_a_prefix_is_literal_and_an_endpoint_has_a_path(bucket):
@@ -192,7 +192,7 @@ def test_a_wrong_setting_does_not_lead_to_the_role_of_the_instance(bucket):
             "list", bucket.s3.url, **NO_KEYS, **variables, AWS_EC2_METADATA_SERVICE_ENDPOINT=bucket.s3.endpoint
         )
 
-    refused("turns it off", AWS_EC2_METADATA_DISABLED="True")
+    refused("disabled by", AWS_EC2_METADATA_DISABLED="True")
     refused("correct AWS_PROFILE", AWS_PROFILE="misspelled")
     for token, reason in (PRIVATE, "HTTP 401"), ("a\nb: c", "more than one line"):
         refused(

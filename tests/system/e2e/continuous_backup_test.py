@@ -230,7 +230,7 @@ def test_a_restore_says_if_revisions_may_repeat(saved):
             f"--to-revision={saved.revision}",
             f"--data-dir={cluster.members[0].data_dir}",
         )
-        assert re.search("may repeat the revisions.*0001/head.*set --bump-revision", refusal(*restore))
+        assert re.search("may reuse the revisions.*0001/head.*set --bump-revision", refusal(*restore))
         assert (
             f"has reached revision {saved.last_revision}"
             in cluster.kvctl("backup", *restore, "--bump-revision=0").stderr
@@ -250,7 +250,7 @@ def test_only_the_key_opens_it(saved):
         assert path.stat().st_mode & 0o007 == 0, path
         assert not (path.is_file() and b"confidential" in path.read_bytes()), path
     for key in [], [f"--key-file={new_key(saved.folder / 'wrong')}"]:
-        assert re.search(f"{saved.url}/.* is encrypted with the key", refusal("verify", saved.url, *key))
+        assert re.search(f"{saved.url}/.* is encrypted with key", refusal("verify", saved.url, *key))
 
 
 def test_a_bad_object_is_named_and_the_restore_stops_before_it_only_when_told(saved):
@@ -287,7 +287,9 @@ def test_a_forged_segment_is_ignored_with_a_warning(saved):
         forged = last.with_name(f"{end}_{when}_{last.name.split('_', 3)[3]}")
         forged.write_text("x")
         backup("verify", *saved.source)
-        assert re.search(f"(?s){forged} .*ignored.*ends at revision {saved.last_revision} ", history(*saved.source)[1])
+        assert re.search(
+            f"(?s){forged} .*ignoring it.*ends at revision {saved.last_revision} ", history(*saved.source)[1]
+        )
         forged.unlink()
 
 
@@ -399,7 +401,7 @@ def test_a_member_without_the_key_does_not_upload(s3):
         cluster.members[0].kill()
         cluster.flags.pop()
         cluster.start().kvctl("put", "b", "2")
-        await_problem(cluster, "uploads nothing without a key")
+        await_problem(cluster, "cannot upload without a key")
         await_rounds(s3, 3)
         assert list(exported(s3.url, f"--key-file={key}")) == ["a"]
 
@@ -415,7 +417,7 @@ def test_a_new_key_needs_no_restart(s3):
         write(cluster, "put", "k", "3")
         assert exported(s3.url, f"--key-file={new}") == {"k": b"3"}
         assert exported(s3.url, f"--key-file={both}", f"--to-revision={first}") == {"k": b"1"}
-        assert "does not have that key" in refusal("export", s3.url, f"--key-file={old}")
+        assert "does not contain that key" in refusal("export", s3.url, f"--key-file={old}")
 
 
 def test_a_full_bucket_and_expired_credentials_lose_nothing(s3):
@@ -495,7 +497,7 @@ def test_large_objects_survive_failed_parts_and_broken_downloads(s3):
 def test_a_base_whose_upload_the_server_ends_is_reported(s3):
     s3.fault = lambda r: r.command == "PUT" and "/files/" in r.path and (404, "NoSuchUpload")
     with single(flags(s3.url)) as cluster:
-        await_problem(cluster.start(), "cannot make a base.*ended the multipart upload")
+        await_problem(cluster.start(), "cannot create a base.*aborted the multipart upload")
 
 
 def test_a_base_in_cold_storage_is_replaced(s3):
@@ -509,11 +511,11 @@ def test_a_base_in_cold_storage_is_replaced(s3):
 
 def test_each_refusal_says_its_reason(s3):
     url = s3.url
-    assert "there is no backup" in refusal("list", "s3://backups", AWS_ENDPOINT_URL=s3.endpoint)
+    assert "no backup found" in refusal("list", "s3://backups", AWS_ENDPOINT_URL=s3.endpoint)
     assert "bucket does not exist" in refusal("list", url.replace("backups", "other"))
     assert "another region" in refusal("list", url + "&region=eu-west-1")
     assert "secret access key" in refusal("list", url, AWS_SECRET_ACCESS_KEY=PRIVATE)
-    assert "access key id" in refusal("list", url, AWS_ACCESS_KEY_ID=PRIVATE)
+    assert "access key ID" in refusal("list", url, AWS_ACCESS_KEY_ID=PRIVATE)
     assert "no credentials" in refusal("list", url, **NO_KEYS)
     assert "from 127.0.0.1:1 " in refusal("list", "s3://backups?endpoint=http://127.0.0.1:1")
     for code, reason in {"RequestTimeTooSkewed": "clocks", "AccessDenied": "access denied", KEY_ID: "denied"}.items():
@@ -618,7 +620,7 @@ def test_forged_objects_are_not_believed(uploader):
     assert "2200-" not in backup("list", *uploader.source)
     uploader.cluster.flags.append("--backup-verify-interval=24h")
     uploader.cluster.start()
-    uploader.member.await_log("verified by a restore")
+    uploader.member.await_log("verification succeeded")
     uploader.await_status(rf"up to 20\S+ \(revision {last}, all writes")
     assert len(restored_state(*uploader.source)["keys"]) == 2
 
@@ -634,7 +636,7 @@ def test_the_objects_of_an_idle_cluster_are_renewed(uploader):
 
 def test_the_verified_base_restores_everything_if_later_ones_are_damaged(uploader):
     uploader.start("--backup-retention=1s", verify="24h")
-    uploader.member.await_log("verified by a restore")
+    uploader.member.await_log("verification succeeded")
     verified = uploader.objects("verified")[-1].name[:16]
     last = str([uploader.put(uploader.cluster, key) for key in "ab"][-1])
     await_condition("a base of that state", lambda: uploader.objects("bases")[-1].name.split("_")[2] == last)
@@ -806,7 +808,7 @@ def test_the_history_names_what_it_cannot_list_and_goes_on(app):
             assert warning in errors
 
         check("/a/b/c/d", "")
-        check("/d", "does not have that key", key=new)
+        check("/d", "does not contain that key", key=new)
         check("/d", "", f"--from-revision={last}", key=new)
         segment = next(
             path for path in sorted(cluster.folder.glob("store/*/log/*")) if path.name.split("_")[1] == str(lost)

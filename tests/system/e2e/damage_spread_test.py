@@ -37,11 +37,11 @@ def damage_during_backup(cluster, verify="0s"):
     """Returns the name of the damaged file, once the member has found the damage or made a base with it."""
     (member,) = cluster.members
     member.start(*flags(f"file://{member.folder}/backup", verify=verify), "--backup-retention=12s")
-    member.await_log("the base is complete")
+    member.await_log("base uploaded")
     write(cluster, "put", "k", LARGE)
     name = flip(member)
     cluster.kvctl("put", "later", "x")
-    member.await_log(f"disk corruption: .*{name}|the base is complete: revision=3")
+    member.await_log(f"disk corruption: .*{name}|base uploaded: revision=3")
     return name
 
 
@@ -102,5 +102,5 @@ def test_a_member_that_can_make_no_base_still_verifies():
         damage_during_backup(cluster, verify="1s")
         await_condition(
             "a verification",
-            lambda: "verified by a restore" in member.log().partition("making a base, because the newest")[2],
+            lambda: "verification succeeded" in member.log().partition("creating a base because the latest")[2],
         )

@@ -344,7 +344,7 @@ def change_backup_and_log_directories(new_cluster, seed):
     writer = write_new_keys(cluster)
     pause(rng, 0.5)
     with way(store, other_store) as now:
-        await_status(cluster, "another directory")
+        await_status(cluster, "a different directory")
         assert contents(now) == before
     writer.finish()
     back_up("after its return")

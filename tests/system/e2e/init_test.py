@@ -163,7 +163,7 @@ def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
     for copy in "older/cart", "newer/cart", "older/root", "newer/root":
         await_condition(f"the refusal of {copy}", lambda: "has been revoked" in get_with(copy))
     assert "cart" not in run("kvctl cert renew")
-    assert "stays valid" in run(
+    assert "remains valid" in run(
         blocks("docs/operate/security.md", "Replace the CA")[0] + "kvctl cert revoke root", False
     )
 
@@ -213,8 +213,8 @@ def test_a_retired_host_keeps_no_access(new_cluster, hosts_had):
     stolen = f"old/hosts/{retired.name}"
     for password in "old/root.password", f"{stolen}/root.password":
         assert "authentication failed" in run(f'kvctl --password "$(cat {password})" get k', False)
-    assert "only a hash" in run(f"kvctl --password-file {others[0].files}/root.password get k", False)
-    assert "does not have that key" in refusal("export", url, f"--key-file={stolen}/backup.key")
+    assert "only a password hash" in run(f"kvctl --password-file {others[0].files}/root.password get k", False)
+    assert "does not contain that key" in refusal("export", url, f"--key-file={stolen}/backup.key")
     assert exported(url, f"--key-file={others[0].files}/backup.key", f"--to-revision={before}")["k"] == b"before"
     others[0].await_log(f"key-id={key_id((others[0].files / 'peer.secret').read_text().strip())}\n")
     retired.kill()
@@ -410,21 +410,21 @@ def test_a_refused_command_changes_no_file():
     before = files()
     for command, error in {
         "init b --name new": "kvd-cluster is not empty",
-        "init b --dir new": "the context kvd exists",
+        "init b --dir new": "context kvd already exists",
         "init --dir new --name new": "1 to 7 hosts",
         "init b B --dir new --name new": "b is listed twice",
-        "init b --dir new --name new --san URI:x": "without a scheme or a port",
+        "init b --dir new --name new --san URI:x": "without a scheme or port",
         "init b --dir new --name new --backup-url /mnt": "file:///PATH",
-        "cert host b:2379": "without a scheme or a port",
-        "cert host ../b": "must be the name",
-        "cert host 10.0.0.256": "must be the name",
+        "cert host b:2379": "without a scheme or port",
+        "cert host ../b": "must be a hostname",
+        "cert host 10.0.0.256": "must be a hostname",
         "cert client ../b": "without a slash",
         f"cert client {'x' * 65}": "1 to 64",
         "cert revoke a": "no client certificate for a",
         "cert revoke ../b": "without a slash",
         "retire a": "no host would remain",
         "retire b": "has no host b",
-        "retire ../a": "must be the name",
+        "retire ../a": "must be a hostname",
         "cert ca": "already has a CA",
         "cert renew a b": "no certificate for b",
         "cert renew --days 0": "between 1 and",

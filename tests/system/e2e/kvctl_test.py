@@ -236,8 +236,8 @@ def test_revert_leaves_alone_what_changes_meanwhile(session):
     session.run_kvctl("lease", "revoke", lease)
     terminal.type("y\n")
     assert terminal.finish().code == 1
-    assert f"Reverted 148 keys to revision {old}, and left 4 keys alone." in terminal.text
-    assert 'left "/m/leased" alone, because its lease is gone' in terminal.text
+    assert f"Reverted 148 keys to revision {old} and skipped 4 keys." in terminal.text
+    assert 'skipped "/m/leased" because its lease no longer exists' in terminal.text
     wanted = {f"/m/{n:03}": "old" for n in range(150)} | theirs
     assert session.state("/m/") == {key.encode(): (b64(value), None) for key, value in wanted.items()}
 
@@ -248,7 +248,7 @@ def test_revert_says_that_a_lease_is_gone(session):
     old = session.revision()
     session.run_kvctl("lease", "revoke", lease)
     result = session.run_kvctl("revert", "/g/k", "--rev", old, code=1)
-    assert f"its lease {lease} is gone" in result.stdout
+    assert f"its lease {lease} no longer exists" in result.stdout
     assert session.state("/g/") == {}
     session.run_kvctl("revert", "/g/k", "--rev", old, "--without-lease")
     assert session.state("/g/") == {b"/g/k": (b64("v"), None)}
@@ -278,7 +278,7 @@ def test_history_and_revert_know_the_compacted_revision(session):
     assert 'oldest retained: "b"' in history
     assert '"a"' not in history
     error = session.run_kvctl("revert", "/h/", "--prefix", "--rev", revisions[0], code=1).stderr
-    assert f"the oldest one left is {revisions[1]}" in error
+    assert f"the oldest available revision is {revisions[1]}" in error
     assert f"revert --from-backup URL --key-file FILE --rev {revisions[0]} /h/ --prefix" in error
     session.run_kvctl("del", "/h/k")
     session.run_kvctl("compaction", session.revision())
@@ -364,7 +364,7 @@ def test_a_lock_shows_its_holder_and_checks_its_program_first(session):
     assert session.objects("lock", "l", "--holder") == [{"held": False}]
     holder = session.terminal("kvctl", "lock", "l", "--ttl=600")
     holder.expect("\n")
-    assert 'cannot run the program "nosuchprog"' in session.run_kvctl("lock", "l", "--", "nosuchprog", code=1).stderr
+    assert 'cannot run "nosuchprog"' in session.run_kvctl("lock", "l", "--", "nosuchprog", code=1).stderr
     session.terminal("kvctl", "lock", "l", "--ttl=600")
     await_condition("the second candidate", lambda: "Waiting: 1" in session.out("lock", "l", "--holder"))
     assert f"Holder:  {holder.text.split()[0]}\n" in session.out("lock", "l", "--holder")
@@ -456,7 +456,7 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     assert "\nm1: Connection refused\n" in cli.shown("status", code=5).text
     # kvctl cannot tell this from a partition in which m1 and m2 have a leader.
     assert "the members that responded have no leader" in cli.run_kvctl("status", code=5).stderr
-    no_leader = "no leader found: 1 of 3 members answers; see `kvctl status`"
+    no_leader = "no leader found: 1 of 3 members reachable; see `kvctl status`"
 
     def expect_no_leader(*command, **options):
         def explains():
@@ -470,9 +470,9 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
         expect_no_leader(*command.split(), code=1)
     expect_no_leader("import", "-", "--timeout=1s", stdin='{"key":"aw=="}\n', code=2)
     watch = cli.terminal("kvctl", "watch", "after", "--rev=1")
-    watch.expect("The watch keeps trying")
+    watch.expect("the watch will resume")
     assert "no leader" in watch.text
-    listener.expect("The watch keeps trying")
+    listener.expect("the watch will resume")
 
     for member in cluster.members[:2]:
         member.start()
@@ -693,11 +693,11 @@ def test_contexts(cli, new_cluster):
     (cli.folder / "password").write_text("secret\n")
     file = cli.folder / "kvd/config.yaml"
     for secret in "--user=root:secret", "--password=secret", "--auth-jwt-token=secret":
-        assert "holds no password" in cli.run_kvctl("context", "set", "prod", secret, code=128).stderr
+        assert "cannot store a password" in cli.run_kvctl("context", "set", "prod", secret, code=128).stderr
     cli.run_kvctl("context", "set", "prod", "--endpoints", prod.endpoints, "--user=root", "--password-file=password")
     cli.run_kvctl("context", "set", "other", "--endpoints", other.endpoints)
     assert f"password-file: {cli.folder}/password" in file.read_text()
-    assert "the contexts are: other, prod" in cli.run_kvctl("context", "use", "prd", code=128).stderr
+    assert "available contexts: other, prod" in cli.run_kvctl("context", "use", "prd", code=128).stderr
     cli.run_kvctl("context", "use", "prod")
     cli.put({"name": "prod"} | {f"k/{n}": "" for n in range(101)})
 
@@ -727,12 +727,12 @@ def test_contexts(cli, new_cluster):
     other.kvctl("user", "add", "root:secret")
     other.kvctl("auth", "enable")
     assert "the second store" in cli.run_kvctl("compare", prod.endpoints, other.endpoints, code=1).stderr
-    assert "has failed" in cli.run_kvctl("get", "name", "--password-command=false", code=1).stderr
+    assert "command failed" in cli.run_kvctl("get", "name", "--password-command=false", code=1).stderr
 
     for text, error in (
-        ("contexts: {a: {password: x}}", "holds no password"),
+        ("contexts: {a: {password: x}}", "cannot store a password"),
         ("contexts: [", "line 1"),
-        ("contexts: {a: {endpoint: x}}", "no setting endpoint"),
+        ("contexts: {a: {endpoint: x}}", "unknown context setting endpoint"),
         ("current-context: b", '"b"'),
     ):
         file.write_text(text)
@@ -804,7 +804,9 @@ def test_the_variables_of_etcdctl_count_as_one_set(clusters):
     assert clusters.name("--endpoints", clusters.prod, ETCDCTL_ENDPOINTS="") == "prod"
     assert clusters.name("--context=staging", ETCDCTL_CACERT="missing") == "staging"
     assert "user name is empty" in clusters.name(KVCTL_ENDPOINTS=clusters.staging, code=1)
-    assert re.search("are not used.*\n.*user name is empty", clusters.name("--endpoints", clusters.staging, code=1))
+    assert re.search(
+        "ignoring the ETCDCTL_.*\n.*user name is empty", clusters.name("--endpoints", clusters.staging, code=1)
+    )
     assert "unrecognized environment variable ETCDCTL_ENDPOINT" in clusters.name(ETCDCTL_ENDPOINT="x")
     assert "ETCDCTL_INSECURE_TRANSPORT" in clusters.name(ETCDCTL_INSECURE_TRANSPORT="no", code=128)
     assert '"kvs"' in clusters.out("get", "name", "--context=staging", ETCDCTL_WRITE_OUT="json")
@@ -840,8 +842,8 @@ def test_variables_that_contradict_the_context_are_refused(clusters):
     ):
         advice = re.findall(r"--context=\S*", clusters.name(code=128, **env))
         assert [clusters.name(flag, **env) for flag in advice] == ["staging", "prod"]
-    assert "names 127.0.0.1:2379, but" in clusters.name(ETCDCTL_USER="root:x", code=128)
-    assert "ETCDCTL_USER names ann, but" in clusters.name(
+    assert "specifies 127.0.0.1:2379, but" in clusters.name(ETCDCTL_USER="root:x", code=128)
+    assert "ETCDCTL_USER specifies ann, but" in clusters.name(
         ETCDCTL_ENDPOINTS=clusters.staging, ETCDCTL_USER="ann:x", code=128
     )
     assert clusters.name(ETCDCTL_ENDPOINTS=clusters.staging) == "staging"

@@ -101,7 +101,7 @@ def test_faults_of_other_members_show_through_one_address(cluster):
     assert run("debug bundle -", text=False).returncode == 7
     leader.signal(signal.SIGSTOP)
     await_condition("no leader", lambda: not asked.status().get("leader"))
-    assert_if_idle("the cause", lambda: "1 of 3 members answers" in run("get k", timeout="1s").stderr)
+    assert_if_idle("the cause", lambda: "1 of 3 members reachable" in run("get k", timeout="1s").stderr)
 
 
 def test_other_members_of_etcd_are_unknown_and_not_down(new_cluster):

@@ -107,7 +107,7 @@ def test_a_link_that_appears_during_a_restore_does_no_harm(host):
         ) as restore:
             await_condition("the download", (data / "restore.download").exists)
             plant(data / "restore.part" / name, target)
-            assert re.search(b"root acts as that user|a link or", restore.communicate(host.file.read_bytes())[1])
+            assert re.search(b"root acts as that user|a symlink or", restore.communicate(host.file.read_bytes())[1])
 
 
 def test_other_links_end_a_restore(host):
@@ -194,7 +194,7 @@ def test_root_that_stays_root_refuses_links(host):
     shared.chmod(0o2770)
     for home, prefix in (shared, []), (host.directory(), ["setpriv", "--bounding-set=-setuid,-setgid"]):
         plant(home / "a.db.part", host.victim)
-        assert "does not follow a link" in host.kvctl("snapshot", "save", home / "a.db", code=5, prefix=prefix)
+        assert "cannot follow a symlink" in host.kvctl("snapshot", "save", home / "a.db", code=5, prefix=prefix)
         host.kvctl("snapshot", "save", home / "b.db", prefix=prefix)
 
 
@@ -207,7 +207,7 @@ def test_a_member_makes_bases_after_a_verification_by_root(host):
         cluster.await_healthy()
         write(cluster, "put", "k", "v")
         link = plant(next(store.iterdir()) / "verified", host.victims)
-        assert "will not know of this verification" in host.kvctl("backup", "verify", url, f"--key-file={key}")
+        assert "cannot record this verification" in host.kvctl("backup", "verify", url, f"--key-file={key}")
         link.unlink()
         backup("verify", url, f"--key-file={key}")
         assert owners(link) == {SERVICE_USER}
@@ -228,7 +228,7 @@ def test_kvd_does_not_begin_in_the_directory_of_the_service(host):
         (member.data_dir / "member/snap").mkdir(parents=True)
         member.start()
         assert member.await_exit() == 2
-        assert "is a data directory of etcd" in member.log()
+        assert "is an etcd data directory" in member.log()
 
 
 def test_only_an_existing_member_runs_behind_a_link(host):
@@ -248,7 +248,7 @@ def test_kvd_names_a_link_in_the_path_of_its_backup(host):
     with single(flags(f"file://{plant(host.directory() / 'link', host.victims)}", host.key)) as cluster:
         (member,) = cluster.start().members
         member.await_log("Permission denied")
-        assert "remove the link" in member.log()
+        assert "remove the symlink" in member.log()
 
 
 def test_kvd_does_not_log_through_a_link(host):

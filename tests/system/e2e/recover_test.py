@@ -121,7 +121,7 @@ def test_a_member_without_a_quorum_serves_and_saves_what_was_committed(cluster):
         assert await_condition("its start", member.status)["header"]["revision"] == revision
         assert keys(member, "--consistency=s") == ["a"]
         warning = cluster.kvctl("snapshot", "save", saved).stderr
-        said = re.search(rf"has no leader.* revision {revision}, the state of (\S+)Z", warning)
+        said = re.search(rf"has no leader.* revision {revision}, as of (\S+)Z", warning)
         assert said, warning
         assert began <= datetime.datetime.fromisoformat(said[1] + "+00:00").timestamp() <= ended + 0.001
         assert json.loads(cluster.kvctl("snapshot", "status", saved, "-w", "json").stdout)["totalKey"] == 1
@@ -428,7 +428,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         refused = cluster.kvctl("put", "k", "v", endpoints=first.endpoint, check=False, timeout="3s")
         assert refused.returncode != 0
         assert "no member serves here: " in refused.stderr
-        assert "may have been carried out" not in refused.stderr
+        assert "may have been applied" not in refused.stderr
         said, asked = plan(second)
         assert "none of the responding processes has data" in said
         assert [p["name"] for p in asked["processes"]] == ["m2", "m1", "m3"]

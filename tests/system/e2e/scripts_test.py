@@ -105,7 +105,9 @@ def test_the_settings_and_questions_of_kvctl_do_not_apply(new_cluster, folder):
     assert "DOWNGRADE ENABLED" in on_terminal("endpoint status -w table")
     (folder / "old.db").touch()
     assert on_terminal("snapshot save old.db").startswith("Snapshot saved at old.db\n")
-    assert on_terminal("--context=other get k") == "Error: etcdctl has no contexts; use kvctl, or --endpoints\n"
+    assert (
+        on_terminal("--context=other get k") == "Error: etcdctl does not support contexts; use kvctl or --endpoints\n"
+    )
 
 
 def test_a_command_waits_for_a_member_that_starts(new_cluster, stack):

@@ -67,7 +67,7 @@ def kill_leader(cluster, load):
 def test_a_restore_to_the_second_before_a_wrong_delete():
     with Cluster(3) as cluster, Seaweed("weed", cluster.folder / "weed") as s3:
         s3.start()
-        assert "the signature is wrong" in refusal("list", s3.url, AWS_SECRET_ACCESS_KEY="wrong")
+        assert "the signature does not match" in refusal("list", s3.url, AWS_SECRET_ACCESS_KEY="wrong")
         key = new_key(cluster.folder / "key")
         cluster.flags = [f"--backup-url={s3.url}", f"--backup-key-file={key}", LARGE_REQUESTS]
         write(cluster.start(), "put", "first", "1")

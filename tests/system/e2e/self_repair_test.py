@@ -159,7 +159,7 @@ def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     cluster = new_cluster(1)
     cluster.flags = [f"--backup-url=file://{cluster.folder}/backup", "--backup-interval=100ms"]
     (member,) = cluster.start().members
-    member.await_log("the base is complete")
+    member.await_log("base uploaded")
     fill(cluster)
     member.stop()
     path = flip_value(member, "k150")

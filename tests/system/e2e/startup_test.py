@@ -231,7 +231,7 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     cluster = new_cluster(1, backup_flags(folder))
     (member,) = cluster.members
     cluster.makes_backup_folder = False
-    await_waiting(cluster, "mount it, or create it")
+    await_waiting(cluster, "mount or create it")
     (folder / "backup").mkdir()
     cluster.await_healthy()
     put_into_backup(cluster, "first")

@@ -316,7 +316,7 @@ def test_kvctl_sends_no_secret_to_a_url_without_tls_that_it_has_learned(node):
             "defrag --cluster",
         ):
             result = node.cluster.kvctl(*secure, login, *line.split(), check=False)
-            assert "kvctl sends no password or token" in result.stdout + result.stderr
+            assert "does not send passwords or tokens" in result.stdout + result.stderr
     assert link.recordings
     for sent, _ in list(link.recordings):
         for secret in b"canary", b"token", token.encode():
@@ -352,7 +352,7 @@ def test_kvctl_prefers_the_url_with_tls(node, new_cluster):
             endpoints=f"https://{cluster.members[0].endpoint}",
         )
         assert not [sent for link in links for sent, _ in list(link.recordings) if b"canary" in sent]
-        return cluster.members[1].endpoint in done.stdout and done.stderr.count("kvctl sends no password") == 1
+        return cluster.members[1].endpoint in done.stdout and done.stderr.count("does not send passwords") == 1
 
     await_condition("the status of all members", asked_without_login)
 
@@ -446,10 +446,10 @@ def test_kvctl_finds_endpoints_by_srv_records(node, stack):
 
     assert run("put k v --discovery-srv-name=blue") == "OK\n"
     assert "is not valid for example.test" in run("put k v --discovery-srv-name=blue --insecure-discovery=false")
-    assert "DNS has no SRV records _etcd-client-ssl._tcp.example.test" in run("put k v")
+    assert "no DNS SRV records found for _etcd-client-ssl._tcp.example.test" in run("put k v")
     dns.name = b"_etcd-client._tcp.example.test"
     for line in "get k --user=root:r", "get k --auth-jwt-token=t", "user add ann:a":
-        assert "kvctl sends no password or token" in run(line)
+        assert "does not send passwords or tokens" in run(line)
     assert "it does not use TLS" not in node.member.log()
 
 

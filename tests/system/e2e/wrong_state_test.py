@@ -115,11 +115,11 @@ def test_the_base_of_a_wrong_state_is_replaced(new_cluster, tmp_path):
     cluster.kvctl("put", "k", "good")
     restart_falsified(odd, b"kk", b"evil", *backups.flags(url))
     make_leader(odd)
-    odd.await_log("the base is complete")
+    odd.await_log("base uploaded")
     restart(right, OFTEN, *backups.flags(url))
     make_leader(right)
     odd.await_log(REPAIRED)
-    await_condition("a new base", lambda: (odd.log() + right.log()).count("the base is complete") > 1)
+    await_condition("a new base", lambda: (odd.log() + right.log()).count("base uploaded") > 1)
     cluster.await_healthy()
     assert backups.restored_state(url) == backups.state(cluster)
 

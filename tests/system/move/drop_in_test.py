@@ -186,7 +186,7 @@ def test_the_refusal_prints_commands_that_move_the_data(recorded, new_cluster):
     first = cluster.members[0]
     shutil.copytree(recorded / "3.7/pair", first.data_dir)
     restore, alone, *adding = map(shlex.split, re.findall(r"^    (.*)$", refusal(first), re.M))
-    assert "may lack the last 100 ms" in run(BIN / restore[0], *restore[1:]).stderr
+    assert "may be missing the last 100 ms" in run(BIN / restore[0], *restore[1:]).stderr
     started(first, *alone)
     for member, add, flags in zip(cluster.members[1:], adding[::2], adding[1::2], strict=True):
         await_condition("a new member", lambda: run(BIN / add[0], *add[1:], ROOT, check=False).returncode == 0)
@@ -207,7 +207,7 @@ def test_a_failed_start_leaves_the_directory_to_etcd(recorded, member):
     (log,) = wal.glob("*.wal")
     intact = log.read_bytes()
     log.write_bytes(intact.replace(b"last", b"lost"))
-    assert "is damaged after entry" in refusal(member, f"--wal-dir={wal}")
+    assert "is corrupt after entry" in refusal(member, f"--wal-dir={wal}")
     log.write_bytes(intact)
     check_data(started(member, f"--wal-dir={wal}"), recorded / "3.7")
 
@@ -326,7 +326,7 @@ def test_a_removed_member_leaves_its_emptied_directory_empty(new_cluster, name):
 def test_genuine_etcd_repairs_a_refused_directory_and_fails_on_a_converted_one(recorded, member, version):
     etcd, cluster = require_program("etcd", version), member.cluster
     shutil.copytree(recorded / version / "behind", member.data_dir)
-    assert "put any key, stop etcd with SIGTERM" in refusal(member)
+    assert "write any key, stop etcd with SIGTERM" in refusal(member)
     cluster.program = etcd
     store = started(member)
     store.call("kv/put", key=b64("any"))

@@ -231,11 +231,11 @@ def test_a_member_waits_for_a_backup_from_standard_input(folder):
         assert "send the backup to the member whose log says" in send(second, backup(folder)).stderr
         cut = folder / "cut"
         cut.write_bytes(backup(folder).read_bytes()[: 3 * PAGE])
-        assert "is cut off" in send(first, cut).stderr
+        assert "is truncated" in send(first, cut).stderr
         first.kill()
         first.start()
         first.await_log("waiting for a backup to create the cluster from", times=2)
-        assert "now creates the cluster" in send(first, backup(folder)).stdout
+        assert "now bootstrap the cluster" in send(first, backup(folder)).stdout
         check_all_serve(cluster)
         assert "is not empty" in send(first, backup(folder)).stderr
         assert list(first.data_dir.glob("restore*")) == []
@@ -287,7 +287,7 @@ def test_a_restore_warns_about_keys_of_the_v2_api(folder):
         file.write_bytes(file.read_bytes().replace(b"/1/network", b"/0/network"))  # etcd's own keys are below /0.
     assert "v2 API" not in warnings("wal") + warnings("snap")
     shutil.rmtree(folder / "wal/member/wal")  # etcd's --wal-dir may name another place.
-    assert "cannot check whether this etcd has keys of the v2 API" in warnings("wal")
+    assert "cannot check whether this etcd has v2 API keys" in warnings("wal")
 
 
 def check_refused(folder, file, pattern, *flags):
@@ -304,11 +304,11 @@ def test_damaged_files(folder):
     for page in range(2 * PAGE, len(without_leaves), PAGE):
         without_leaves[page + 8] = 0x55
     for content, pattern in [
-        (whole[:-1], "is cut off"),
-        (whole[: 3 * PAGE], "is cut off: it has 12288 bytes, but its meta page announces"),
+        (whole[:-1], "is truncated"),
+        (whole[: 3 * PAGE], "is truncated: it has 12288 bytes, but its meta page specifies"),
         (whole[:-500] + bytes([whole[-500] ^ 1]) + whole[-499:], "its SHA-256 is"),
-        (without_leaves, r"is damaged at page \d+: it is neither a branch nor a leaf"),
-        (without_leaves + hashlib.sha256(without_leaves).digest(), r"is damaged at page \d+"),
+        (without_leaves, r"is corrupt at page \d+: it is neither a branch nor a leaf"),
+        (without_leaves + hashlib.sha256(without_leaves).digest(), r"is corrupt at page \d+"),
         (whole[:40] + bytes(2 * PAGE) + whole[40 + 2 * PAGE : -32], "neither this meta page nor the next one"),
     ]:
         file.write_bytes(content)
@@ -366,9 +366,9 @@ def test_a_disk_without_room(folder):
 
 def test_commands_for_the_other_format_say_so(folder):
     out = folder / "out"
-    assert "is a file of etcd" in snapshot("convert", backup(folder), "--to=etcd", out, check=False).stderr
+    assert "already in etcd's format" in snapshot("convert", backup(folder), "--to=etcd", out, check=False).stderr
     out.write_text("precious")
-    assert "exists already" in snapshot("convert", out, "--to=etcd", out, check=False).stderr
+    assert "already exists" in snapshot("convert", out, "--to=etcd", out, check=False).stderr
     assert "not a kvd or etcd backup" in snapshot("convert", out, "--to=etcd", folder / "x", check=False).stderr
     assert list(folder.glob("x*")) == []
     assert "add --follow" in snapshot("restore", "https://etcd:2379", check=False).stderr
@@ -401,7 +401,7 @@ def await_following(folder, follower, times=1, meanwhile=lambda: None):
     def follows():
         meanwhile()
         assert follower.poll() is None, (folder / "log").read_text()
-        return (folder / "log").read_text().count("Following the changes") >= times
+        return (folder / "log").read_text().count("Following changes") >= times
 
     await_condition("kvctl to follow", follows)
 
@@ -441,7 +441,7 @@ def test_follow_starts_again_if_a_compaction_overtakes_the_watch(folder, stack):
         source.call("kv/compaction", revision=source.revision())
         follower.send_signal(signal.SIGCONT)
         await_following(folder, follower, times=2)
-        assert "compacted changes before they were received; starting again" in (folder / "log").read_text()
+        assert "compacted changes before they were received; starting over" in (folder / "log").read_text()
         assert finish(follower) == 0, (folder / "log").read_text()
         assert_same(answers(started(new.members[0])), answers(source), "the copy")
 
@@ -467,7 +467,7 @@ def test_follow_does_not_join_two_histories_of_one_cluster(folder, stack, later_
             source.call("kv/put", key=b64("later"))
         follower.send_signal(signal.SIGCONT)
         await_following(folder, follower, times=2)
-        assert "the connection to the source was lost; starting again" in (folder / "log").read_text()
+        assert "the connection to the source was lost; starting over" in (folder / "log").read_text()
         assert finish(follower) == 0, (folder / "log").read_text()
         assert_same(answers(started(new.members[0])), answers(source), "the copy")
 
@@ -481,9 +481,7 @@ def test_follow_does_not_take_the_leases_of_another_endpoint(folder, stack):
         started(other.members[0])
         old.members[0].process.send_signal(signal.SIGSTOP)  # The watch stays open.
         follower.send_signal(signal.SIGINT)
-        await_condition(
-            "a timeout", lambda: follower.poll() is not None or "trying again" in (folder / "log").read_text()
-        )
+        await_condition("a timeout", lambda: follower.poll() is not None or "retrying" in (folder / "log").read_text())
         old.members[0].kill()
         assert follower.wait() == 1, (folder / "log").read_text()
 
@@ -496,7 +494,7 @@ def test_follow_starts_again_if_the_download_is_cut(folder, stack):
             follower = follow(folder, stack, source, new.members[0])
             await_following(folder, follower)
             assert finish(follower) == 0, (folder / "log").read_text()
-        assert re.search("(?s)starting again.*Restored 1 keys", (folder / "log").read_text())
+        assert re.search("(?s)starting over.*Restored 1 keys", (folder / "log").read_text())
 
 
 def test_sigterm_cancels_it_and_no_second_restore_runs_beside_it(folder, stack):
@@ -519,7 +517,7 @@ def test_follow_refuses_to_finish_if_users_have_changed(folder, stack):
         await_following(folder, follower)
         source.call("auth/user/changepw", name="alice", password="another")
         assert finish(follower) == 1
-        assert "users or roles have changed" in (folder / "log").read_text()
+        assert "users or roles changed" in (folder / "log").read_text()
         new.members[0].start()
         assert new.members[0].await_exit() == 1
         assert "interrupted restore" in new.members[0].log()

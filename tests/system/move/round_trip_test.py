@@ -111,7 +111,7 @@ def test_following_under_load(stack, version, seed):
         def follows():
             writer.step()
             assert follower.poll() is None, log.read_text()
-            return " behind" in log.read_text().split("starting again")[-1]
+            return " behind" in log.read_text().split("starting over")[-1]
 
         await_condition("kvctl to follow", follows)
         writer.compacts = False  # One compaction at the end cannot overtake the watch.

@@ -129,8 +129,8 @@ TEST_CASE_METHOD(Objects, "a plan ends exactly at its target, or says what can b
     }
     CHECK(Choose({.time = Second(21) - absl::Nanoseconds(1)}) == "10..20");
     for (const int n : {9, 41}) {
-      CHECK_THAT(Choose({.revision = n}), ContainsSubstring("good from revision 10 "));
-      CHECK_THAT(Choose({.time = Second(n)}), ContainsSubstring("good from revision 10 "));
+      CHECK_THAT(Choose({.revision = n}), ContainsSubstring("restorable from revision 10 "));
+      CHECK_THAT(Choose({.time = Second(n)}), ContainsSubstring("restorable from revision 10 "));
     }
   }
   SECTION("only an authentic sign of life extends the time") {
@@ -168,7 +168,7 @@ TEST_CASE_METHOD(Objects, "a plan ends exactly at its target, or says what can b
   }
   SECTION("a segment under another name") {
     store.objects[middle] = store.objects[tail];
-    CHECK_THAT(Choose({.revision = 25}), ContainsSubstring(middle + " is damaged"));
+    CHECK_THAT(Choose({.revision = 25}), ContainsSubstring(middle + " is corrupt"));
   }
 }
 

@@ -105,10 +105,10 @@ TEST_CASE("bolt: a broken tree is refused with its page") {
              fmt::format("at page {}: it refers to page 1000", branch / kSmallPage)));
   CHECK(Says(refusal(first_child + 16, file.substr(first_child, 8)), "is out of order"));
   const size_t leaf = 2 * kSmallPage;
-  CHECK(Says(refusal(leaf, EncodeU64(7)), "at page 2: its header has the number 7"));
-  CHECK(Says(refusal(leaf + 12, "\xff\xff\xff\xff"), "beyond the end of the file"));
-  CHECK(Says(refusal(leaf + 16 + 12, "\xff\xff\xff\xff"), "row 0 is outside of its place"));
-  CHECK(Says(refusal(leaf + 16 + 12, "\x09"), "row 1 is outside of its place"));
+  CHECK(Says(refusal(leaf, EncodeU64(7)), "at page 2: its header has page number 7"));
+  CHECK(Says(refusal(leaf + 12, "\xff\xff\xff\xff"), "past the end of the file"));
+  CHECK(Says(refusal(leaf + 16 + 12, "\xff\xff\xff\xff"), "row 0 is out of bounds"));
+  CHECK(Says(refusal(leaf + 16 + 12, "\x09"), "row 1 is out of bounds"));
   CHECK(refusal(0, std::string(kSmallPage, '\0')).ok());  // The other meta page counts.
   CHECK(refusal(kSmallPage + 40, "torn").ok());
 }
@@ -122,7 +122,7 @@ TEST_CASE("import: a missing revision is refused only if the history is needed")
   Sha256 sum;
   sum.Append(file += writer.TakePages());
   REQUIRE(WriteFileAtomically(env, directory.path("db"), file + sum.Finish()).ok());
-  CHECK(Says(OpenSnapshotFile(env, directory.path("db"))({}).status(), "lacks revision 3"));
+  CHECK(Says(OpenSnapshotFile(env, directory.path("db"))({}).status(), "is missing revision 3"));
   CHECK(OpenSnapshotFile(env, directory.path("db"), {.history = false})({}).ok());
 }
 
@@ -131,7 +131,7 @@ TEST_CASE("import: a directory without etcd's database is refused as such") {
   rocksdb::Env* const env = rocksdb::Env::Default();
   REQUIRE(CreateDirectory(env, directory.path("data")).ok());
   CHECK(Says(OpenSnapshotFile(env, directory.path("data"))({}).status(),
-             "is a directory without etcd's file member/snap/db"));
+             "is a directory without etcd's member/snap/db"));
 }
 
 TEST_CASE("import: versions that an unfinished compaction has left take no space") {

@@ -37,7 +37,7 @@ void SetLastPoint(BackupHead& head, Point to, uint64_t digest) {
 
 }  // namespace
 
-Uploader::Uploader(Parts parts)
+Uploader::Uploader(backup::Parts parts)
     : parts_(std::move(parts)),
       journal_(parts_),
       waiting_since_(parts_.runtime.Uptime()),
@@ -46,6 +46,13 @@ Uploader::Uploader(Parts parts)
       bases_(parts_, [this] { Wake(); }) {
   parts_.kv_store.SetRecorder(std::bind_front(&Journal::Append, &journal_));
   loop_->Post([this] { Tick(); });
+}
+
+// Uploads the latest changes before this member stops, because the whole cluster may be stopping.
+bool Uploader::Finish(Loop::Task done) {
+  if (!uploads_) return false;
+  Wake(std::move(done));
+  return true;
 }
 
 void Uploader::Close() {
@@ -419,7 +426,8 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   return absl::OkStatus();
 }
 
-void Uploader::Describe(kvd::v1::ContinuousBackup& status) const {
+void Uploader::Describe(kvd::v1::MemberStatus& member) const {
+  kvd::v1::ContinuousBackup& status = *member.mutable_backup();
   const AppliedState state = parts_.kv_store.applied_state();
   const std::string bases_error = bases_.findings().error;
   const MutexLock lock(mutex_);

@@ -12,33 +12,30 @@
 #include <vector>
 
 #include "base/log_limit.h"
+#include "server/member/background_task.h"
 #include "server/ops/backup/base_manager.h"
 #include "server/ops/backup/journal.h"
 #include "server/ops/backup/other_clusters.h"
-
-namespace kvd::v1 {
-class ContinuousBackup;
-}
 
 namespace kv::backup {
 
 struct TimelineEnd;
 
-class Uploader {
+class Uploader final : public BackgroundTask {
  public:
-  // Construct it before the replica applies entries.
-  explicit Uploader(Parts parts);
-  ~Uploader() { Close(); }
-  // Waits for running calls to the store. Afterwards the replica and state machine are not used.
-  void Close();
+  explicit Uploader(backup::Parts parts);
+  ~Uploader() override { Close(); }
 
-  // Begins a round at once, and calls `done` after it. If Close comes first, `done` is not called.
-  void Wake(Loop::Task done = [] {});
-  bool JournalKeeps(Index index) { return journal_.Keeps(index); }
-  bool uploads() const { return uploads_; }
-  void Describe(kvd::v1::ContinuousBackup& status) const;
+  void OnBecameLeader() override { Wake(); }
+  bool Finish(Loop::Task done) override;
+  void Close() override;  // Waits for running calls to the store.
+  void Describe(kvd::v1::MemberStatus& member) const override;
+  bool KeepsEntriesThrough(Index index) override { return journal_.Keeps(index); }
 
  private:
+  // Begins a round at once, and calls `done` after it. If Close comes first, `done` is not called.
+  void Wake(Loop::Task done = [] {});
+
   // These functions run on the loop.
   void Tick();
   void Round();
@@ -65,7 +62,7 @@ class Uploader {
   absl::Status WriteHead(const Repository& repository);
   bool HeartbeatIsDue() const;
 
-  const Parts parts_;
+  const backup::Parts parts_;
   Journal journal_;
   std::atomic<bool> uploads_ = false;
   std::atomic<bool> encrypts_ = true;
@@ -77,10 +74,9 @@ class Uploader {
   absl::Duration next_timeline_choice_at_;
   OtherClusters other_clusters_{parts_};
   enum class Fork { kNone, kProposed, kConfirmed } fork_ = Fork::kNone;
-  BackupHead head_;    // The newest known state of the backup. WriteHead stores it.
-  BackupHead stored_;  // The `head` object as this member last read or wrote it.
-  absl::Status
-      head_authenticity_;  // An error if the stored `head` object could not be authenticated.
+  BackupHead head_;                 // The newest known state of the backup. WriteHead stores it.
+  BackupHead stored_;               // The `head` object as this member last read or wrote it.
+  absl::Status head_authenticity_;  // An error if the stored `head` could not be authenticated.
   absl::Duration stored_since_;
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
   // This member has been the only uploader since this time.

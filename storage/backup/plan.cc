@@ -158,7 +158,7 @@ absl::Status Planner::Avoid(const std::string& name, absl::Status error) {
 
 // Builds the error for a target that can't be restored. It lists the problems found so far, `why`,
 // and the ranges that can be restored instead.
-absl::Status Planner::OutOfRange(const std::string& why) const {
+absl::Status Planner::CannotRestore(const std::string& why) const {
   std::vector<std::string> parts = corruption_;
   parts.erase(std::unique(parts.begin(), parts.end()), parts.end());  // Bases may share an error.
   if (!ignored_.empty()) parts.push_back(ignored_.front());
@@ -185,20 +185,20 @@ absl::Status Planner::OutOfRange(const std::string& why) const {
     parts.push_back(fmt::format("to restore the latest intact state, use --to-revision={}",
                                 chains.back().end.revision));
   }
-  return MakeStatus(absl::StatusCode::kOutOfRange, "{}", fmt::join(parts, "; "));
+  return OutOfRange("{}", fmt::join(parts, "; "));
 }
 
 absl::Status Planner::CheckComplete() const {
   const std::vector<Chain> chains = Chains();
-  if (chains.empty() || !head_result_.head) return OutOfRange("");
+  if (chains.empty() || !head_result_.head) return CannotRestore("");
   const Index end = chains.back().end.index;
   Index missing = head_result_.head->last.index;
   if (end >= missing) return absl::OkStatus();
-  if (!corruption_.empty()) return OutOfRange("");
+  if (!corruption_.empty()) return CannotRestore("");
   for (const Segment& segment : segments_) {
     if (segment.to.index > end) missing = std::min(missing, segment.from.index);
   }
-  return OutOfRange(
+  return CannotRestore(
       fmt::format("the object {}_* is missing: no object contains log entries {} to {}",
                   repository_.UrlOf(kLogFolder + NumberName(missing)), end + 1, missing));
 }
@@ -235,15 +235,16 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
                                  repository_.UrlOf(segment ? segment->Name() : kHeadObject)));
   }
   if (points.empty())
-    return kNotCoveredTag.AddTo(OutOfRange(fmt::format("{} cannot be restored", TimeText(time))));
+    return kNotCoveredTag.AddTo(
+        CannotRestore(fmt::format("{} cannot be restored", TimeText(time))));
   if (GoesBackTo(time, points.back(), chains)) {
     places.emplace_back("a later moment, which the backup does not cover");
   }
   if (places.size() == 1) return points.back();
-  return MakeStatus(absl::StatusCode::kOutOfRange,
-                    "the time {} is ambiguous because a clock in the cluster went backward: it "
-                    "matches {}; use --to-revision",
-                    TimeText(time), fmt::join(places, " and "));
+  return OutOfRange(
+      "the time {} is ambiguous because a clock in the cluster went backward: it "
+      "matches {}; use --to-revision",
+      TimeText(time), fmt::join(places, " and "));
 }
 
 absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Revision revision) {
@@ -255,12 +256,13 @@ absl::StatusOr<Point> Planner::FindRevision(const std::vector<Chain>& chains, Re
     const Point start = segment == chain.segments.begin() ? chain.begin : (segment - 1)->to;
     ASSIGN_OR_RETURN(const Point point, Search(*segment, start, is_before));
     if (point.revision == revision) return point;
-    return MakeStatus(absl::StatusCode::kOutOfRange,
-                      "revision {} cannot be restored because it is in the middle of a log entry "
-                      "that expired several leases; use --to-revision={}",
-                      revision, point.revision);
+    return OutOfRange(
+        "revision {} cannot be restored because it is in the middle of a log entry "
+        "that expired several leases; use --to-revision={}",
+        revision, point.revision);
   }
-  return kNotCoveredTag.AddTo(OutOfRange(fmt::format("revision {} cannot be restored", revision)));
+  return kNotCoveredTag.AddTo(
+      CannotRestore(fmt::format("revision {} cannot be restored", revision)));
 }
 
 absl::StatusOr<Plan> Planner::TryToChoose(const Target& target) {

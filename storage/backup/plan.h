@@ -73,7 +73,7 @@ class Planner {
   // is none.
   absl::StatusOr<Point> Search(const Segment& segment, Point start,
                                const std::function<bool(const Point&)>& is_before);
-  absl::Status OutOfRange(const std::string& why) const;
+  absl::Status CannotRestore(const std::string& why) const;
 
   Repository repository_;
   Repository::HeadResult head_result_;

@@ -56,20 +56,14 @@ bool IsForged(const Repository& repository) {
 
 void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repository::Warn& warn,
                         std::vector<uint64_t>& ids, uint64_t wanted) {
-  const auto is_forged = [&](uint64_t id) { return id != wanted && IsForged({&store, id, keys}); };
   if (!warn || !keys.encrypts() || ids.size() == 1) return;
-  std::vector<uint64_t> forged;
-  std::vector<uint64_t> kept;
-  for (const uint64_t id : ids) {
-    if (is_forged(id)) {
-      forged.push_back(id);
-    } else {
-      kept.push_back(id);
-    }
-  }
+  std::vector<uint64_t> kept = ids;
+  std::erase_if(kept, [&](uint64_t id) { return id != wanted && IsForged({&store, id, keys}); });
   if (kept.empty()) return;
-  for (const uint64_t id : forged)
+  for (const uint64_t id : ids) {
+    if (std::ranges::count(kept, id) > 0) continue;
     warn(fmt::format("ignoring {}: it is forged, renamed or corrupt", store.UrlOf(FolderOf(id))));
+  }
   ids = std::move(kept);
 }
 

@@ -11,7 +11,6 @@
 #include "storage/disk/disk_error.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/import.h"
-#include "storage/etcd/v2_keys.h"
 #include "storage/etcd/wal.h"
 #include "storage/snapshot/restore.h"
 

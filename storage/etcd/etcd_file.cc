@@ -1,7 +1,5 @@
 #include "storage/etcd/etcd_file.h"
 
-#include <rocksdb/env.h>
-
 #include <algorithm>
 #include <set>
 
@@ -262,9 +260,7 @@ void EtcdWriter::Add(std::string_view key, const RecordView& record) {
 std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
   // etcdutl takes the store's revision from the last row, even with --bump-revision. So if the
   // current revision has no row, add an empty one.
-  if (metadata.revision > last_row_) {
-    bolt_.Add(EncodeChangeId(metadata.revision, 0), "");
-  }
+  if (metadata.revision > last_row_) bolt_.Add(EncodeChangeId(metadata.revision, 0), "");
   bolt_.EndBucket(kKeyBucket);
 
   // Write the meta bucket, in key order. etcdutl overwrites consistent_index and term on restore.

@@ -14,7 +14,7 @@
 #include "storage/disk/files.h"
 #include "storage/etcd/etcd_file.h"
 #include "storage/etcd/state_builder.h"
-#include "storage/etcd/v2_keys.h"
+#include "storage/etcd/wal.h"
 
 namespace kv {
 namespace {

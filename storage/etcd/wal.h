@@ -4,6 +4,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -33,5 +34,14 @@ absl::StatusOr<EtcdLog> ReadEtcdLog(rocksdb::Env* env, const std::string& wal_di
 absl::StatusOr<std::vector<std::string>> FilesWithSuffix(rocksdb::Env* env,
                                                          const std::string& folder,
                                                          std::string_view suffix);
+
+// Whether etcd's newest snapshot in `snap_dir` or its WAL in `wal_dir` has v2 API keys. A restore
+// can't migrate those, because they are not in etcd's database.
+absl::StatusOr<bool> HasV2Keys(rocksdb::Env* env, const std::string& snap_dir,
+                               const std::string& wal_dir);
+
+// Returns a warning if etcd's snapshots or WAL beside `database` (member/snap/db) have v2 keys, or
+// are unreadable. It does not replay the WAL, so the keys may have been deleted since.
+std::optional<std::string> WarningAboutV2Keys(rocksdb::Env* env, const std::string& database);
 
 }  // namespace kv

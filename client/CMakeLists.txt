@@ -20,7 +20,7 @@ kv_module(recovery_plan COLD SRCS kvctl/recovery/recovery_plan.cc DEPS kv_base k
 
 # All of kvctl except main(), so that tests can link it.
 kv_module(kvctl COLD
-  SRCS kvctl/cli/arguments.cc kvctl/cli/completion.cc kvctl/cli/completion_names.cc kvctl/cli/contexts.cc
+  SRCS kvctl/cli/arguments.cc kvctl/cli/completion.cc kvctl/cli/contexts.cc
        kvctl/cli/discovery.cc kvctl/cli/parser.cc kvctl/cli/password.cc kvctl/cli/program.cc kvctl/cli/requests.cc
        kvctl/cli/session.cc kvctl/cli/terminal.cc kvctl/cli/txn_syntax.cc kvctl/commands/browse_commands.cc
        kvctl/commands/check_cluster.cc kvctl/commands/compare_command.cc

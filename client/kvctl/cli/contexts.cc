@@ -3,7 +3,6 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <fmt/ranges.h>
-#include <rocksdb/env.h>
 #include <sys/stat.h>
 #include <unistd.h>
 #include <yaml-cpp/yaml.h>
@@ -42,13 +41,12 @@ constexpr std::string_view kContextFlags[] = {"endpoints",
                                               "dial-timeout",
                                               "command-timeout"};
 constexpr std::string_view kFileFlags[] = {"cacert", "cert", "key", "password-file"};
-constexpr std::string_view kNoSecretInContext =
-    "a context cannot store a password or token; use password-file or password-command";
 
 absl::Status CheckSetting(const std::string& name, const std::string& value) {
   if (name == "password" || name == "auth-jwt-token" ||
       (name == "user" && value.find(':') != std::string::npos)) {
-    return InvalidArgument(std::string(kNoSecretInContext));
+    return InvalidArgument(
+        "a context cannot store a password or token; use password-file or password-command");
   }
   if (std::ranges::count(kContextFlags, name) == 0) {
     return InvalidArgument("unknown context setting {}; valid settings: {}", name,

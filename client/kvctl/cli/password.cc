@@ -12,6 +12,7 @@
 
 #include "base/password_hash.h"
 #include "base/secret_key.h"
+#include "base/status.h"
 #include "base/text.h"
 #include "client/kvctl/cli/terminal.h"
 
@@ -102,8 +103,8 @@ absl::StatusOr<std::string> RunPasswordCommand(const std::string& command) {
   const bool failed = pclose(output) != 0;
   std::string password = WithoutLineEnd(text.substr(0, text.find('\n')));
   if (!failed && !password.empty()) return password;
-  return absl::UnknownError(std::string("the --password-command ") +
-                            (failed ? "failed: " : "printed no password: ") + command);
+  return UnknownError("the --password-command {}: {}", failed ? "failed" : "printed no password",
+                      command);
 }
 
 std::string HashFileOf(const std::string& password) {

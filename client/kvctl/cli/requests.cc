@@ -3,6 +3,8 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <map>
+
 #include "absl/strings/ascii.h"
 #include "base/quoting.h"
 #include "base/text.h"
@@ -40,33 +42,25 @@ absl::Status SetRange(const RangeArguments& arguments, Request& request) {
 }
 
 absl::Status SetSort(const GetArguments& arguments, pb::RangeRequest& request) {
-  std::string order = absl::AsciiStrToUpper(arguments.order);
-  if (order == "ASCEND") {
-    request.set_sort_order(pb::RangeRequest::ASCEND);
-  } else if (order == "DESCEND") {
-    request.set_sort_order(pb::RangeRequest::DESCEND);
-  } else if (!order.empty()) {
-    return absl::UnimplementedError("bad sort order " + arguments.order +
-                                    "; use ASCEND or DESCEND");
+  using Range = pb::RangeRequest;
+  static const std::map<std::string, Range::SortOrder> orders = {
+      {"", Range::NONE}, {"ASCEND", Range::ASCEND}, {"DESCEND", Range::DESCEND}};
+  static const std::map<std::string, Range::SortTarget> targets = {
+      {"", Range::KEY},       {"KEY", Range::KEY},     {"CREATE", Range::CREATE},
+      {"MODIFY", Range::MOD}, {"VALUE", Range::VALUE}, {"VERSION", Range::VERSION}};
+  const auto order = orders.find(absl::AsciiStrToUpper(arguments.order));
+  if (order == orders.end()) {
+    return Unimplemented("bad sort order {}; use ASCEND or DESCEND", arguments.order);
   }
-  std::string target = absl::AsciiStrToUpper(arguments.sort_by);
-  if (target == "CREATE") {
-    request.set_sort_target(pb::RangeRequest::CREATE);
-  } else if (target == "MODIFY") {
-    request.set_sort_target(pb::RangeRequest::MOD);
-  } else if (target == "VALUE") {
-    request.set_sort_target(pb::RangeRequest::VALUE);
-  } else if (target == "VERSION") {
-    request.set_sort_target(pb::RangeRequest::VERSION);
-  } else if (target != "KEY" && !target.empty()) {
-    return absl::UnimplementedError("bad sort target " + arguments.sort_by +
-                                    "; use CREATE, KEY, MODIFY, VALUE or VERSION");
+  const auto target = targets.find(absl::AsciiStrToUpper(arguments.sort_by));
+  if (target == targets.end()) {
+    return Unimplemented("bad sort target {}; use CREATE, KEY, MODIFY, VALUE or VERSION",
+                         arguments.sort_by);
   }
+  request.set_sort_target(target->second);
   // Ascending by key is the default order. Send NONE, so that the server does not sort again.
-  if (request.sort_target() == pb::RangeRequest::KEY &&
-      request.sort_order() == pb::RangeRequest::ASCEND) {
-    request.set_sort_order(pb::RangeRequest::NONE);
-  }
+  const bool is_default = target->second == Range::KEY && order->second == Range::ASCEND;
+  request.set_sort_order(is_default ? Range::NONE : order->second);
   return absl::OkStatus();
 }
 

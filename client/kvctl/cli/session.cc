@@ -318,19 +318,12 @@ int Fail(Exit code, std::string_view text) {
 }
 
 int Fail(const absl::Status& status) {
-  const std::string text = Text(status);
-  switch (status.code()) {
-    case absl::StatusCode::kInvalidArgument:
-      return Fail(kBadArguments, text);
-    case absl::StatusCode::kOutOfRange:
-      return Fail(kInvalidInput, text);
-    case absl::StatusCode::kUnimplemented:
-      return Fail(kBadFeature, text);
-    case absl::StatusCode::kUnavailable:
-      return Fail(kBadConnection, text);
-    default:
-      return Fail(kError, text);
-  }
+  Exit code = kError;
+  if (absl::IsInvalidArgument(status)) code = kBadArguments;
+  if (absl::IsOutOfRange(status)) code = kInvalidInput;
+  if (absl::IsUnimplemented(status)) code = kBadFeature;
+  if (absl::IsUnavailable(status)) code = kBadConnection;
+  return Fail(code, Message(status));
 }
 
 void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }
@@ -461,12 +454,8 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
                               !arguments.insecure_credentials && !is_plaintext_etcdctl;
   ASSIGN_OR_RETURN(options.endpoints, EndpointsFrom(arguments, session.protects_secrets_));
   // Verify certificates against the --discovery-srv domain, because SRV targets can be forged.
-  if (!arguments.insecure_discovery) {
-    options.server_name = arguments.discovery_srv;
-  }
-  if (options.endpoints.empty()) {
-    return absl::UnavailableError("no endpoints specified; set --endpoints");
-  }
+  if (!arguments.insecure_discovery) options.server_name = arguments.discovery_srv;
+  if (options.endpoints.empty()) return Unavailable("no endpoints specified; set --endpoints");
   RETURN_IF_ERROR(client::RpcClient::Check(options));
   if (!CalledAsEtcd()) options.send_bytes_max = INT32_MAX;  // Leave the limit to the server.
   ASSIGN_OR_RETURN(options.send_bytes_max, ByteLimit(arguments.max_request_bytes,
@@ -639,8 +628,7 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
   request.set_linearizable(true);
   auto answer = Call(client::kMemberList, request);
   if (!answer.ok()) {
-    return absl::UnknownError("failed to fetch endpoints from the member list: " +
-                              ErrorText(answer));
+    return UnknownError("failed to fetch endpoints from the member list: {}", ErrorText(answer));
   }
   std::vector<std::string> endpoints;
   const auto may_log_in = [this](const std::string& url) { return MaySendCredentialsTo(url); };

@@ -193,8 +193,6 @@ Outcome ListBackups(const BackupArguments& arguments) {
 }
 
 Outcome PrintBackupKey(const Arguments& arguments) {
-  if (!arguments.rest.empty())
-    return InvalidArgument("backup key takes no arguments; redirect its output to a file");
   const std::string key = NewSecretKey();
   PrintResult(arguments, key, {{"key", std::string(Trim(key))}});
   return kOk;

@@ -65,8 +65,7 @@ class LiveImport {
   // Implements SnapshotExtractor, so it is called twice. The first call downloads and verifies a
   // snapshot. The second imports it into `target`, and follows the source until Ctrl-C.
   absl::StatusOr<SnapshotInfo> Read(const std::string& target) {
-    const bool verify_only = target.empty();
-    return verify_only ? Download() : Follow(target);
+    return target.empty() ? Download() : Follow(target);
   }
 
  private:
@@ -75,7 +74,7 @@ class LiveImport {
     RETURN_IF_ERROR(BeginRestore(env_, ParentDirectory(download_path_)).status());
     ASSIGN_OR_RETURN(feed_, ChangeFeed::Open(client_, revision + 1, download_path_));
     Say("Downloading a snapshot.");
-    RETURN_IF_ERROR(DownloadTo(download_path_));
+    RETURN_IF_ERROR(FetchSnapshot());
     extract_ = backup::WithVersionCheck(OpenSnapshotFile(
         env_, download_path_, {.checksums = Checksums::kSmallFiles, .progress = Reporter()}));
     ASSIGN_OR_RETURN(SnapshotInfo verified, extract_({}));
@@ -91,9 +90,9 @@ class LiveImport {
     };
   }
 
-  absl::Status DownloadTo(const std::string& path) {
+  absl::Status FetchSnapshot() {
     const OnProgress progress = finishing_ ? IgnoreProgress : Reporter();
-    return DownloadSnapshot(*client_, path, absl::InfiniteDuration(), progress).status();
+    return DownloadSnapshot(*client_, download_path_, absl::InfiniteDuration(), progress).status();
   }
 
   absl::StatusOr<SnapshotInfo> Follow(const std::string& target) {
@@ -319,7 +318,7 @@ class LiveImport {
     if (!finishing_) return absl::OkStatus();
     Say("Downloading another snapshot, because etcd 3.4 cannot report whether its users have "
         "changed.");
-    RETURN_IF_ERROR(DownloadTo(download_path_));
+    RETURN_IF_ERROR(FetchSnapshot());
     ASSIGN_OR_RETURN(std::optional<EtcdReader> file, EtcdReader::Open(env_, download_path_));
     if (!file) return UsersChangedError();
     ASSIGN_OR_RETURN(const EtcdMetadata now, file->ReadMetadata());

@@ -13,6 +13,7 @@
 #include <memory>
 
 #include "base/owned_path.h"
+#include "base/same_file.h"
 #include "base/user_name.h"
 #include "storage/disk/files.h"
 
@@ -165,7 +166,7 @@ int CreateExclusively(const char* name, unsigned mode) {
 }
 
 std::string StableName(const Descriptor& file, const std::string& path) {
-  const std::string name = fmt::format("/proc/self/fd/{}", file.get());
+  const std::string name = DescriptorPath(file.get());
   return access(name.c_str(), F_OK) == 0 ? name : path;
 }
 

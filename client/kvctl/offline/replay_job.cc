@@ -24,7 +24,7 @@ namespace kv::kvctl {
 absl::StatusOr<std::unique_ptr<ObjectStore>> OpenBackupStore(const Arguments& arguments) {
   const std::string url =
       arguments.rest.empty() ? EnvironmentVariable("KVD_BACKUP_URL") : arguments.rest.front();
-  if (url.empty() || arguments.rest.size() > 1) {
+  if (url.empty()) {
     return InvalidArgument("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH",
                            arguments.path);
   }

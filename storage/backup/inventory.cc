@@ -62,8 +62,9 @@ struct Inspector {
     if (options.without_key) RETURN_IF_ERROR(CheckNotCorrupt(segment.Name()));
     ASSIGN_OR_RETURN(const std::string bytes, repository.ReadSegment(segment));
     std::string_view rest = bytes;
-    while (const auto entry = TakeEntry(rest))
+    while (const auto entry = TakeEntry(rest)) {
       options.visit({.index = entry->at.index, .term = entry->term, .digest = entry->digest});
+    }
     return absl::OkStatus();
   }
 

@@ -234,9 +234,10 @@ absl::StatusOr<Point> Planner::FindTime(const std::vector<Chain>& chains, absl::
     places.push_back(fmt::format("revision {} (object {})", point.revision,
                                  repository_.UrlOf(segment ? segment->Name() : kHeadObject)));
   }
-  if (points.empty())
+  if (points.empty()) {
     return kNotCoveredTag.AddTo(
         CannotRestore(fmt::format("{} cannot be restored", TimeText(time))));
+  }
   if (GoesBackTo(time, points.back(), chains)) {
     places.emplace_back("a later moment, which the backup does not cover");
   }

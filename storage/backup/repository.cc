@@ -168,11 +168,12 @@ absl::StatusOr<Repository::HeadResult> Repository::ReadHead() const {
   const absl::StatusOr<Record> record = DecodeRecord(plain, kHeadKind, url);
   ByteReader body(record.ok() ? std::string_view(record->body) : "");
   const auto head = body.U64() == cluster_id_ ? BackupHead::Decode(body.rest()) : std::nullopt;
-  if (!head)
+  if (!head) {
     return HeadResult{std::nullopt,
                       CorruptObject(url,
                                     "is corrupt, not a kvd object, or from another kvd release "
                                     "(restore a backup from before 0.3.0 with kvd 0.3.0 first)")};
+  }
   const absl::Status authentic = keys_.Open(
       folder_ + plain, url,
       [&](const ObjectStore::Sink& sink) { return sink(bytes.substr(plain.size())); },

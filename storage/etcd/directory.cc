@@ -130,8 +130,9 @@ absl::Status SwitchToKvd(rocksdb::Env* env, const std::string& dir, Conversion c
   RETURN_IF_ERROR(WriteFileAtomically(env, dir + "/proxy", kGuardText));
   const std::string aside = dir + kEtcdFiles;
   RETURN_IF_ERROR(CreateDirectory(env, aside));
-  if (conversion == Conversion::kNotBegun)
+  if (conversion == Conversion::kNotBegun) {
     RETURN_IF_ERROR(Rename(env, dir + kEtcdSnap, dir + kEtcdSnapAside));
+  }
   RETURN_IF_ERROR(MoveIfExists(env, dir + kEtcdWal, aside + "/wal"));
   RETURN_IF_ERROR(WriteFileAtomically(env, dir + kEtcdSnap, kGuardText));
   RETURN_IF_ERROR(RemoveFile(env, dir + "/proxy"));

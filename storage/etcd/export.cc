@@ -215,8 +215,9 @@ absl::StatusOr<std::unique_ptr<SnapshotFileSource>> ExportToEtcd(rocksdb::Env* e
   options.write_ahead_log = false;
   options.memtable_bytes = kSortBufferBytes;
   ASSIGN_OR_RETURN(const auto sorted, OpenRocksDatabase(env, scratch, options));
-  if (const Revision compacted = view.applied_state().compacted; compacted > 1)
+  if (const Revision compacted = view.applied_state().compacted; compacted > 1) {
     RETURN_IF_ERROR(SortOldVersions(view.AtRevision(compacted), *sorted, progress));
+  }
   ASSIGN_OR_RETURN(const std::deque<int64_t> ended, EndedLeases(view));
   // The meta pages come first in the file but depend on all other pages. Rather than buffer the
   // file, generate it twice: once here to compute the meta pages, and again while streaming.

@@ -113,8 +113,9 @@ class WalReader {
     std::vector<std::string> list;
     for (const auto& [index, change] : changes_) {
       etcdwal::Member member;
-      if (!google::protobuf::util::JsonStringToMessage(change.member(), &member, options).ok())
+      if (!google::protobuf::util::JsonStringToMessage(change.member(), &member, options).ok()) {
         return "";
+      }
       for (const std::string& url : member.peer_urls()) list.push_back(member.name() + "=" + url);
     }
     return fmt::format("{}", fmt::join(list, ","));
@@ -140,8 +141,9 @@ bool HasV2Write(std::string_view bytes) {
       const std::string_view field = bytes.substr(at + method.size());
       // Skip the varint length that precedes the path.
       const auto last = std::ranges::find_if(field, [](char byte) { return (byte & 0x80) == 0; });
-      if (last != field.end() && std::string_view(last + 1, field.end()).starts_with("/1"))
+      if (last != field.end() && std::string_view(last + 1, field.end()).starts_with("/1")) {
         return true;
+      }
     }
   }
   return false;

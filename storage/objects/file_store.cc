@@ -93,8 +93,9 @@ class FileStore final : public ObjectStore {
     if (Cancelled()) return Failed("delete", name, ECANCELED);
     ASSIGN_OR_RETURN(const Root root, OpenRoot("delete", name));
     const std::string path = root.path + name;
-    if ((OwnedPath(path).Call(unlink) == 0 && SyncParent(path)) || errno == ENOENT)
+    if ((OwnedPath(path).Call(unlink) == 0 && SyncParent(path)) || errno == ENOENT) {
       return absl::OkStatus();
+    }
     return Failed("delete", name);
   }
 

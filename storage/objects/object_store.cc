@@ -40,8 +40,9 @@ absl::StatusOr<std::string> ServiceEndpoint(const std::string& given, const char
     std::string url = absl::AsciiStrToLower(parts[0] + "//" + parts[2]);
     const bool tls = url.starts_with("https://");
     if (url.ends_with(tls ? ":443" : ":80")) url.erase(url.rfind(':'));
-    for (size_t i = 3; i < parts.size(); ++i)
+    for (size_t i = 3; i < parts.size(); ++i) {
       url += "/" + objects::PercentEncode(PercentDecode(parts[i]));
+    }
     if (tls || url.starts_with("http://")) return url;
   }
   return InvalidArgument(

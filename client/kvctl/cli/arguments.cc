@@ -45,8 +45,9 @@ Handler WithUsageCheck(Handler handler) {
     const auto is_optional = [](const std::string& word) { return word.starts_with('['); };
     // Each <word> in the usage line is required, and each [word] is optional.
     const auto extra = std::ssize(arguments.rest) - std::ranges::count(usage, '<');
-    if (extra >= 0 && extra <= std::ranges::count_if(Split(usage, ' '), is_optional))
+    if (extra >= 0 && extra <= std::ranges::count_if(Split(usage, ' '), is_optional)) {
       return call(arguments);
+    }
     return InvalidArgument("{} expects {}", arguments.path, usage.empty() ? "no arguments" : usage);
   };
   return handler;
@@ -172,8 +173,9 @@ std::string FlagTable(std::vector<Flag> flags) {
   for (const Flag& flag : flags) {
     const char* quote = flag.type == cli::Type::kString ? "\"" : "";
     table += fmt::format("  {:{}}   {}", title(flag), width, flag.help);
-    if (!flag.default_string.empty())
+    if (!flag.default_string.empty()) {
       table += fmt::format(" (default {0}{1}{0})", quote, flag.default_string);
+    }
     table += '\n';
   }
   return table + '\n';

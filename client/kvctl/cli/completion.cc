@@ -98,8 +98,9 @@ std::vector<Candidate> Offer(const PartialLine& partial_line, std::string_view b
     if (word.starts_with(begun)) offered.push_back({std::move(word), help});
   };
   if (partial_line.awaited) {
-    for (const std::string& choice : SplitAtCommas(partial_line.awaited->choices))
+    for (const std::string& choice : SplitAtCommas(partial_line.awaited->choices)) {
       offer(choice, {});
+    }
   } else if (size_t equals = begun.find('='); begun.starts_with("--") && equals != begun.npos) {
     const auto flag =
         std::ranges::find(partial_line.accepted, begun.substr(2, equals - 2), &Flag::name);
@@ -212,8 +213,9 @@ std::vector<Candidate> Complete(const Command& root, const std::vector<Flag>& gl
     const bool typable =
         EscapeForTerminal(name) == name && name.find_first_of("\n\t") == std::string::npos;
     const bool is_flag = name.starts_with('-') && !line.arguments.separator;
-    if (typable && !is_flag && name.starts_with(begun))
+    if (typable && !is_flag && name.starts_with(begun)) {
       offered.push_back({words.back().substr(0, noun->second) + name});
+    }
   }
   return offered;
 }

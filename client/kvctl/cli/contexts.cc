@@ -79,8 +79,9 @@ absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
 }
 
 absl::Status ParseContexts(const YAML::Node& file, Contexts& contexts) {
-  if (!file.IsMap() && !file.IsNull())
+  if (!file.IsMap() && !file.IsNull()) {
     return InvalidArgument("expected the keys current-context and contexts");
+  }
   for (const auto& entry : file) {
     const auto key = entry.first.as<std::string>();
     if (key == "current-context") {
@@ -113,8 +114,9 @@ std::string ServersOf(const Context& settings) {
 
 // Whether every server that `settings` names is also listed in `context`, with the same scheme.
 bool ListsServersOf(const Context& context, const Context& settings) {
-  if (settings.contains("discovery-srv"))
+  if (settings.contains("discovery-srv")) {
     return ServersOf(settings) == ValueIn(context, "discovery-srv");
+  }
   if (!context.contains("endpoints") && context.contains("discovery-srv")) return false;
   const std::vector<std::string> listed = SplitAtCommas(ValueIn(context, "endpoints"));
   return std::ranges::all_of(
@@ -180,8 +182,9 @@ void DropVariablesOfOtherCluster(const Variables& environment, const NamedContex
   const auto named = environment.find("KVCTL_CONTEXT");
   const bool other_context =
       named != environment.end() && !named->second.empty() && named->second != context.name;
-  if (!other_context && !NamesOtherServers(ConnectionIn(environment, "KVCTL"), context.settings))
+  if (!other_context && !NamesOtherServers(ConnectionIn(environment, "KVCTL"), context.settings)) {
     return;
+  }
   for (const Flag& flag : GlobalFlags()) {
     if (!IsConnectionFlag(flag.name) || arguments.OnCommandLine(flag.field)) continue;
     arguments.Set(flag.field, flag.default_string, Source::kDefault);
@@ -274,8 +277,9 @@ absl::StatusOr<Contexts> Contexts::Load() {
 }
 
 absl::Status Contexts::Save() const {
-  if (Path().empty())
+  if (Path().empty()) {
     return InvalidArgument("cannot locate the contexts file; set HOME or XDG_CONFIG_HOME");
+  }
   YAML::Node file;
   if (!current.empty()) file["current-context"] = current;
   file["contexts"] = by_name;

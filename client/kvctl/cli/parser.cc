@@ -179,8 +179,9 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
   const std::string flag = word.substr(0, word.find('='));
   if (!word.starts_with("--")) {
     // Go programs such as consul take long flags with a single dash.
-    if (const auto meant = FlagMeantBy("-" + flag, all); meant && !CalledAsEtcd())
+    if (const auto meant = FlagMeantBy("-" + flag, all); meant && !CalledAsEtcd()) {
       return InvalidArgument("unknown flag: {}; did you mean --{}?", flag, *meant);
+    }
     return InvalidArgument(
         "unknown shorthand flag: '{}' in {}; put `--` before a key or value that begins "
         "with a dash",
@@ -307,8 +308,9 @@ class Parser {
   }
 
   void AddOption(CLI::App& app, const Flag& flag) {
-    if (!flag.default_string.empty())
+    if (!flag.default_string.empty()) {
       arguments_.Set(flag.field, flag.default_string, Source::kDefault);
+    }
     std::string names = fmt::format("--{}", flag.name);
     if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
     if (flag.name == "write-out" && !CalledAsEtcd()) names += ",-o";  // As in kubectl.

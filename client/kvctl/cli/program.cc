@@ -40,8 +40,9 @@ absl::Status CheckProgram(const std::string& name) {
     return CannotRun(name, "not an executable file");
   }
   for (const std::string& directory : Split(EnvironmentVariable("PATH", "/bin:/usr/bin"), ':')) {
-    if (IsExecutableFile((directory.empty() ? "." : directory) + "/" + name))
+    if (IsExecutableFile((directory.empty() ? "." : directory) + "/" + name)) {
       return absl::OkStatus();
+    }
   }
   return CannotRun(name, "not found in $PATH");
 }
@@ -62,8 +63,9 @@ ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::stri
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
   }
-  if (WIFSIGNALED(status))
+  if (WIFSIGNALED(status)) {
     return {kKilledBySignalExitCode, UnknownError("signal {}", WTERMSIG(status))};
+  }
   const int code = WEXITSTATUS(status);
   if (code == 0) return {};
   return {code, UnknownError("exit status {}", code)};

@@ -74,8 +74,9 @@ absl::Status CheckBounds(std::string_view kind, int64_t least, int64_t most) {
 
 std::string DescribeKeyRange(const RangeArguments& arguments) {
   const std::string key = ShellQuoted(arguments.rest[0]);
-  if (arguments.rest.size() > 1)
+  if (arguments.rest.size() > 1) {
     return fmt::format("from {} to {}", key, ShellQuoted(arguments.rest[1]));
+  }
   if (arguments.rest[0].empty()) return "in the whole store";
   if (arguments.from_key) return fmt::format("from {} onward", key);
   return (arguments.prefix ? "under " : "named ") + key;
@@ -102,8 +103,9 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
 absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
   if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
   if (CalledAsEtcd()) return InvalidArgument("bad TTL \"{}\"; use whole seconds", text);
-  if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text))
+  if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text)) {
     return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
+  }
   return InvalidArgument("invalid TTL \"{}\"; use a duration such as 30s, 5m or 7d", text);
 }
 
@@ -112,8 +114,9 @@ absl::StatusOr<pb::PutRequest> PutRequestFrom(const PutArguments& arguments) {
   if (rest.empty()) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
   }
-  if (rest.size() > 2 && !CalledAsEtcd())
+  if (rest.size() > 2 && !CalledAsEtcd()) {
     return InvalidArgument("put expects <key> [value]; quote a value that contains spaces");
+  }
   pb::PutRequest request;
   request.set_key(rest[0]);
   request.set_ignore_value(arguments.ignore_value);
@@ -135,8 +138,9 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const GetArguments& arguments)
     return InvalidArgument(
         "get command needs one argument as key and an optional argument as range_end");
   }
-  if (arguments.rest.size() > 2 && !CalledAsEtcd())
+  if (arguments.rest.size() > 2 && !CalledAsEtcd()) {
     return InvalidArgument("get expects <key> [range_end]; quote a key that contains spaces");
+  }
   pb::RangeRequest request;
   request.set_keys_only(arguments.keys_only);
   request.set_count_only(arguments.count_only);

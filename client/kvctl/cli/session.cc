@@ -395,8 +395,9 @@ absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& 
 
 absl::StatusOr<Session> Session::OpenForReport(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Session session, Open(arguments));
-  if (session.style_.format == Format::kTable && !CalledAsEtcd())
+  if (session.style_.format == Format::kTable && !CalledAsEtcd()) {
     session.style_.format = Format::kSimple;
+  }
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   return session;
 }

@@ -119,8 +119,9 @@ absl::Status AddChains(const backup::Repository& repository, std::vector<Row>& r
     // Without the encryption key, that is the only sign of an incomplete base snapshot.
     backup::Chain& last = chains.back();
     if (head.HasRetentionGap() && last.begin.index < head.first.index &&
-        head.first.index <= last.end.index)
+        head.first.index <= last.end.index) {
       last.begin = head.first;
+    }
   }
   // `promised` is the oldest log index that should be restorable under the retention period.
   if (head.promised != 0 && !chains.empty() && chains.back().begin.index > head.promised) {

@@ -82,14 +82,17 @@ class BackupHistory {
     }
     // Normally one replay covers everything. Later base snapshots are used only after a failure.
     for (const backup::Base& base : chain.bases) {
-      if (base.at.revision < replayed_revision_ || base.at.revision >= segments.back().to.revision)
+      if (base.at.revision < replayed_revision_ ||
+          base.at.revision >= segments.back().to.revision) {
         continue;
+      }
       replayed_revision_ = base.at.revision;
       job_.options.target = {.revision = replayed_revision_};
       const auto replay = backup::Replay::Run(job_.planner, job_.options);
       absl::Status status = replay.status();
-      if (status.ok())
+      if (status.ok()) {
         status = (*replay)->Continue(segments, std::bind_front(&BackupHistory::Add, this));
+      }
       if (!backup::IsUnreadable(status) && !absl::IsOutOfRange(status)) return status;
       ReportOmission(fmt::format("skipping the changes between revision {} and the next base: {}",
                                  replayed_revision_, Text(status)));
@@ -100,8 +103,9 @@ class BackupHistory {
   // Called for each replayed revision. Prints its changes if they match the flags.
   absl::Status Add(const RevisionEvents& changes, absl::Time time) {
     replayed_revision_ = changes.revision;
-    if (!IsWanted({0, replayed_revision_ - 1, time}, {0, replayed_revision_, time}))
+    if (!IsWanted({0, replayed_revision_ - 1, time}, {0, replayed_revision_, time})) {
       return absl::OkStatus();
+    }
     for (const KeyEvent& event : changes.events) {
       if (event.key.starts_with(arguments_.prefix)) PrintChange(event, backup::TimeText(time));
     }
@@ -124,8 +128,9 @@ class BackupHistory {
                              {"value", Base64(now.value)},
                              {"lease", lease}}));
     }
-    if (changes_ == 1)
+    if (changes_ == 1) {
       Print(fmt::format("{:24}  {:>10}  CHANGE   {:>7}  KEY\n", "TIME", "REVISION", "SIZE"));
+    }
     Print(fmt::format("{}  {:10}  {}  {:>7}  {}{}\n", time, replayed_revision_, change,
                       now.tombstone ? "-" : HumanBytes(now.value.size()), GoQuoted(event.key),
                       lease.empty() ? "" : ", lease " + lease));

@@ -24,8 +24,9 @@ absl::Status WhyEnded(const absl::Status& watch) {
   if (absl::IsOutOfRange(watch)) {
     return absl::AbortedError("the source compacted changes before they were received");
   }
-  if (absl::IsUnavailable(watch))
+  if (absl::IsUnavailable(watch)) {
     return absl::AbortedError("the connection to the source was lost");
+  }
   return watch;
 }
 

@@ -58,8 +58,9 @@ absl::Status ClusterFolder::Write(const std::string& file, std::string_view cont
       file.ends_with(".crt") || file.ends_with(".crl") || file.ends_with("/kvd.yaml");
   // Secrets that get copied to hosts are in hosts/ and retiring/, and become group-readable. All
   // other secrets stay private to the owner.
-  if (!is_public && !file.starts_with("hosts/") && !file.starts_with("retiring/"))
+  if (!is_public && !file.starts_with("hosts/") && !file.starts_with("retiring/")) {
     return absl::OkStatus();
+  }
   const auto set_mode = [&](const char* name) { return chmod(name, is_public ? 0644 : 0640); };
   if (OwnedPath(Path(file)).Call(set_mode) == 0) return absl::OkStatus();
   return FailedPrecondition("cannot set the mode of {}: {}", Path(file), std::strerror(errno));
@@ -72,8 +73,9 @@ absl::Status ClusterFolder::Move(const std::string& from, const std::string& to)
 std::vector<CertificateHolder> ClusterFolder::Holders() const {
   std::vector<CertificateHolder> holders;
   for (const std::string& name : List("hosts")) holders.push_back({.name = name, .is_host = true});
-  for (const std::string& name : List("clients"))
+  for (const std::string& name : List("clients")) {
     holders.push_back({.name = name, .is_host = false});
+  }
   std::erase_if(holders, [this](const auto& holder) { return !Has(holder.Stem() + ".crt"); });
   return holders;
 }
@@ -88,10 +90,11 @@ absl::Status ClusterFolder::CreateCa(int64_t days) const {
                                         .expires = absl::Now() + days * absl::Hours(24)};
   ASSIGN_OR_RETURN(const tls::PemPair ca, tls::IssueCertificate(request, nullptr));
   // If the folder is new or empty, keep its secrets out of Git.
-  if (List("").empty())
+  if (List("").empty()) {
     RETURN_IF_ERROR(Write(".gitignore",
                           "# This directory contains secrets.\n"
                           "*\n"));
+  }
   RETURN_IF_ERROR(Write("ca.key", ca.key));
   return Write("ca.crt", ca.certificate);
 }
@@ -196,8 +199,9 @@ absl::StatusOr<size_t> ClusterFolder::Revoke(const CertificateHolder& client) co
   }
   const std::string path = Path(client.Stem() + ".crt");
   if (Has(client.Stem() + ".crt") &&
-      OwnedPath(path).Call([](const char* name) { return unlink(name); }) != 0)
+      OwnedPath(path).Call([](const char* name) { return unlink(name); }) != 0) {
     return FailedPrecondition("cannot delete {}: {}", path, std::strerror(errno));
+  }
   if (!some_stay_valid) return revoked.size();
   return FailedPrecondition(
       "a certificate for {} remains valid because it was issued by the old CA in ca.crt; copy {} "

@@ -46,8 +46,9 @@ struct FileHashArguments : Arguments {
 };
 
 Outcome ShowFileHash(const FileHashArguments& arguments) {
-  if (arguments.rest.size() != 1)
+  if (arguments.rest.size() != 1) {
     return Fail(kError, "hashkv expects one argument: an etcd snapshot or database file");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::HashKVResponse()));
   const auto file = SummarizeEtcdFile(rocksdb::Env::Default(), arguments.rest[0], arguments.rev);

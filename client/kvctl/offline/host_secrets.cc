@@ -150,8 +150,9 @@ std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string&
     // with the signing key.
     const std::optional<std::string> key = host.Content(host.FileAt(path));
     if (key && signing_key &&
-        (key == signing_key || tls::IsPublicKeyOf({path, *key}, {"priv-key", *signing_key})))
+        (key == signing_key || tls::IsPublicKeyOf({path, *key}, {"priv-key", *signing_key}))) {
       continue;
+    }
     secrets.push_back({.name = fmt::format("auth-token ({})", path),
                        .advice = UsesHmac(value) ? advice
                                                  : "remove this public key from all members if the "

@@ -381,8 +381,9 @@ absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, cons
   ASSIGN_OR_RETURN(Contexts contexts, Contexts::Load());
   Context own = OperatorContext(folder, others);
   std::string command = "kvctl --context=";
-  for (const auto& [flag, value] : own)
+  for (const auto& [flag, value] : own) {
     command += fmt::format(" --{} {}", flag, ShellQuoted(value));
+  }
   for (auto& [name, context] : contexts.by_name) {
     const auto uses_same_file = [&own, settings = context](const char* flag) {
       std::error_code ignored;
@@ -428,8 +429,9 @@ std::vector<std::string> StepsAfterCopy(const ClusterFolder& folder,
           fmt::format("  {} --user {} --password-file {} member list\n", kvctl,
                       ShellQuoted(secret.user), ShellQuoted(folder.Path(NewPasswordFile(secret))));
     } else if (secret.kind == HostSecret::Kind::kJwtKey && restarts.empty()) {
-      for (const std::string& other : others)
+      for (const std::string& other : others) {
         restarts += fmt::format("  ssh root@{} systemctl restart kvd\n", other);
+      }
     }
   }
   std::vector<std::string> steps;
@@ -484,8 +486,9 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
           fmt::join(others, ", "), kvctl),
       fmt::format("Replace the passwords and the remaining keys:\n{}  cp {} {}\n  sleep 5\n", last,
                   path("retiring/new.password"), path("root.password"))};
-  for (std::string& step : StepsAfterCopy(folder, secrets, others, kvctl))
+  for (std::string& step : StepsAfterCopy(folder, secrets, others, kvctl)) {
     steps.push_back(std::move(step));
+  }
   steps.push_back(
       fmt::format("Verify the new root password and delete the old secrets:\n"
                   "  {} member list && rm -r {}\n",
@@ -510,8 +513,9 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   std::vector<std::string> others = folder.List("hosts");
   std::erase_if(others, [&](const auto& h) { return !folder.Has("hosts/" + h + "/kvd.yaml"); });
   for (const std::string& host : hosts) {
-    if (std::erase(others, host) == 0 && !folder.Has("retiring/host-" + host))
+    if (std::erase(others, host) == 0 && !folder.Has("retiring/host-" + host)) {
       return FailedPrecondition("{} has no host {} from `kvctl init`", arguments.dir, host);
+    }
   }
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
@@ -531,16 +535,19 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   }
   std::string kvctl;
   for (const std::string& host : hosts) {
-    if (folder.Has("hosts/" + host))
+    if (folder.Has("hosts/" + host)) {
       RETURN_IF_ERROR(folder.Move("hosts/" + host, "retiring/host-" + host));
+    }
     ASSIGN_OR_RETURN(kvctl, RemoveFromContexts(folder, host, others));
   }
   for (const std::string& other : others) {
     const std::string directory = "hosts/" + other + "/";
-    for (const std::string& file : folder.List("retiring/last"))
+    for (const std::string& file : folder.List("retiring/last")) {
       RETURN_IF_ERROR(CopyInFolder(folder, "retiring/last/" + file, directory + file));
-    for (const std::string& host : hosts)
+    }
+    for (const std::string& host : hosts) {
       RETURN_IF_ERROR(EditJoin(folder, directory + "kvd.yaml", host, /*adds=*/false));
+    }
   }
   const std::string steps = RetireAdvice(folder, hosts, secrets, others, kvctl);
   PrintResult(arguments, steps, {{"steps", steps}});

@@ -72,8 +72,9 @@ Outcome RunReplayJob(std::string_view verb, const std::function<Outcome(ReplayJo
   CatchInterrupts();  // An interrupt must not leave temporary files behind.
   std::signal(SIGPIPE, SIG_IGN);
   // Treat SIGHUP like SIGTERM, but keep ignoring it if the process was started with nohup.
-  if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN)
+  if (std::signal(SIGHUP, SIG_IGN) != SIG_IGN) {
     std::signal(SIGHUP, [](int) { std::raise(SIGTERM); });
+  }
   ProgressLine line;
   const auto announce = [&](const backup::Plan& plan) {
     ProgressLine::Clear();
@@ -113,8 +114,9 @@ Outcome WithScratchState(ReplayJob& job, const std::string& parent,
     const auto replay = backup::Replay::Run(job.planner, job.options);
     ProgressLine::Clear();  // `use` may write to stderr without clearing the progress line.
     if (!replay.ok()) return WithTagsOf(replay.status(), AsGeneralError(replay.status()));
-    for (const std::string& corruption : job.planner.corruption())
+    for (const std::string& corruption : job.planner.corruption()) {
       Warn(corruption + "; it was not needed");
+    }
     return use(**replay);
   });
 }

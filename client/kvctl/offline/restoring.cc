@@ -44,10 +44,12 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& argume
 // Returns --data-dir, or else the directory that kvd would use by default.
 std::string DataDirOf(const RestoreArguments& arguments) {
   std::string data_dir = arguments.data_dir;
-  if (data_dir.empty() && !arguments.name && !CalledAsEtcd())
+  if (data_dir.empty() && !arguments.name && !CalledAsEtcd()) {
     data_dir = EnvironmentVariable("KVD_DATA_DIR");
-  if (data_dir.empty())
+  }
+  if (data_dir.empty()) {
     data_dir = arguments.name.value_or("default") + (CalledAsEtcd() ? ".etcd" : ".kvd");
+  }
   return std::string(WithoutTrailingSlashes(data_dir));
 }
 

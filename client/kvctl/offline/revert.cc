@@ -52,8 +52,9 @@ class Tally {
 
   JsonFields Fields() const {
     JsonFields fields;
-    for (size_t action = 0; action < kActions; ++action)
+    for (size_t action = 0; action < kActions; ++action) {
       fields.emplace_back(kActionNames[action], keys_[action]);
+    }
     return fields;
   }
 
@@ -194,8 +195,9 @@ class Revert {
       text += fmt::format("Nothing {} {} revision {}.\n", DescribeKeyRange(arguments_),
                           arguments_.only_missing ? "has been deleted since" : "differs from",
                           range_.revision());
-      if (range_.range_end().empty())
+      if (range_.range_end().empty()) {
         text += "To include all keys with this prefix, add --prefix.\n";
+      }
     } else {
       text += fmt::format("Plan: restore {}, reset {}, delete {}.\n",
                           CountOfKeys(planned_[kRestore]), planned_[kReset], planned_[kDelete]);
@@ -252,8 +254,9 @@ class Revert {
     if (status.ok()) status = Send(batch_);
     std::string text =
         fmt::format("Reverted {} to revision {}", CountOfKeys(done_.written()), range_.revision());
-    if (done_.left_alone() > 0)
+    if (done_.left_alone() > 0) {
       text += fmt::format(" and skipped {}", CountOfKeys(done_.left_alone()));
+    }
     PrintResult(arguments_, text + ".\n", done_.Fields());
     if (done_.written() > 0) PrintUndo(session_, arguments_, latest_revision_);
     if (status.ok()) return done_.left_alone() == 0 && !raced_ ? kOk : kError;
@@ -297,13 +300,15 @@ class Revert {
       const auto& [old, now] = change;
       if (now != nullptr && arguments_.only_missing) return absl::OkStatus();
       if (old == nullptr) return visit(kDelete, change);
-      if (now != nullptr && now->value() == old->value() && now->lease() == old->lease())
+      if (now != nullptr && now->value() == old->value() && now->lease() == old->lease()) {
         return absl::OkStatus();
+      }
       ASSIGN_OR_RETURN(const bool lease_exists, LeaseExists(old->lease()));
       if (!lease_exists && !arguments_.without_lease) return visit(kLeaseGone, change);
       // With --without-lease, a key that has the old value and no lease is already reverted.
-      if (!lease_exists && now != nullptr && now->value() == old->value() && now->lease() == 0)
+      if (!lease_exists && now != nullptr && now->value() == old->value() && now->lease() == 0) {
         return absl::OkStatus();
+      }
       return visit(now == nullptr ? kRestore : kReset, change);
     });
   }
@@ -360,8 +365,9 @@ class Revert {
       if (lease_exists_.at(change.before->lease())) put.set_lease(change.before->lease());
     }
     batch_bytes_ += write.txn.ByteSizeLong();
-    if (batch_.size() < kRevertKeysAtOnce && batch_bytes_ < kRevertBytesAtOnce)
+    if (batch_.size() < kRevertKeysAtOnce && batch_bytes_ < kRevertBytesAtOnce) {
       return absl::OkStatus();
+    }
     batch_bytes_ = 0;
     return Send(std::exchange(batch_, {}));
   }
@@ -370,14 +376,16 @@ class Revert {
   absl::Status Send(std::span<const GuardedWrite> writes) {
     if (writes.empty()) return absl::OkStatus();
     pb::TxnRequest request;
-    for (const GuardedWrite& write : writes)
+    for (const GuardedWrite& write : writes) {
       *request.add_success()->mutable_request_txn() = write.txn;
+    }
     client::CallResult<pb::TxnResponse> answer;
     const absl::Status& status = answer.status;
     do {
       answer = session_.Call(client::kTxn, request);
-      if (writes.size() == 1 && writes[0].action != kDelete && IsTooLarge(status))
+      if (writes.size() == 1 && writes[0].action != kDelete && IsTooLarge(status)) {
         answer = PutWithoutGuard(writes[0]);
+      }
       if (IsRateLimited(status)) absl::SleepFor(kRateLimitRetryDelay);
     } while (IsRateLimited(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.

@@ -109,8 +109,9 @@ Outcome SaveSnapshot(const Arguments& arguments) {
 }
 
 Outcome ShowSnapshotStatus(const Arguments& arguments) {
-  if (arguments.rest.size() != 1)
+  if (arguments.rest.size() != 1) {
     return InvalidArgument("snapshot status requires exactly one argument");
+  }
   ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
   RETURN_IF_ERROR(session.CanShow(SnapshotStatus()));
   const std::string& path = arguments.rest.front();
@@ -201,8 +202,9 @@ absl::StatusOr<SnapshotInfo> RestoreFollowing(RestoreArguments arguments,
 
 Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
   SnapshotRestoreArguments arguments = given;
-  if (arguments.rest.size() != 1)
+  if (arguments.rest.size() != 1) {
     return InvalidArgument("snapshot restore requires exactly one argument");
+  }
   if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
   if (CalledAsEtcd() && !arguments.follow && arguments.initial_cluster.empty()) {
     // Use etcdutl's default, which is a single-member cluster.

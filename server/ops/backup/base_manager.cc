@@ -148,8 +148,9 @@ absl::Status BaseManager::TryWork() {
   // Don't create a base (full snapshot) during a CORRUPT alarm, because a corrupt base would
   // eventually replace the good ones. This applies whichever member the alarm names, because that
   // member may be the only one with correct data.
-  if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT))
+  if (HasAlarm(*parts_.kv_store.maintenance(), etcdserverpb::CORRUPT)) {
     return absl::FailedPreconditionError("cannot create a base while the CORRUPT alarm is active");
+  }
   ASSIGN_OR_RETURN(const Repository repository, OpenRepository());
   const absl::Duration now = parts_.runtime.Uptime();
   absl::Status made;
@@ -166,8 +167,9 @@ absl::Status BaseManager::TryWork() {
                                                 parts_.Now(), now - std::min(now, newest_since_),
                                                 options.verify_interval != absl::ZeroDuration()));
     if (!reason.empty()) {
-      if (backoff_ == absl::ZeroDuration())
+      if (backoff_ == absl::ZeroDuration()) {
         spdlog::info("backup: creating a base because {}", reason);
+      }
       made = AddContext("cannot create a base", BeginBase(repository, inventory.bases));
       if (made.ok() || corrupt_ || NeedsCheck()) return made;
     }
@@ -219,8 +221,9 @@ absl::StatusOr<Inventory> BaseManager::Check(const Repository& repository, bool 
   if (scrubs) scrub_from_ = inventory.scrub_next;
   if (logged_corruption_ != inventory.corruption) {
     logged_corruption_ = inventory.corruption;
-    for (const std::string& corruption : inventory.corruption)
+    for (const std::string& corruption : inventory.corruption) {
       spdlog::warn("backup: {}", corruption);
+    }
   }
   const auto chains = FindChains(inventory.bases, inventory.segments, head.last);
   const Chain chain = chains.empty() ? Chain() : chains.back();
@@ -264,8 +267,9 @@ std::string BaseManager::WhyNewBase(const Repository& repository, const Inventor
   }
   // This member lags behind the newest base, so it could only create an older one.
   if (newest.at.index > applied) return "";
-  if (newest.at.index < parts_.backend.LastMismatch())
+  if (newest.at.index < parts_.backend.LastMismatch()) {
     return "the latest base may contain inconsistent data";
+  }
   if (inventory.newest.key_id != repository.keys().id()) return "the encryption key has changed";
   if (ReplayTakesTooLong(chain, inventory.newest)) return "a restore would replay too many changes";
   const absl::Duration age = absl::AbsDuration(parts_.Now() - newest.created);

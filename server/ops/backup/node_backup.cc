@@ -70,8 +70,9 @@ struct SurveyRequest {
       cluster::BackupEnd& end = *std::ranges::find(ends, one.id, &cluster::BackupEnd::cluster_id);
       end.continued_by = FindSuccessor(one, heads);
       end.used_restore_setting = MayHaveUsedSetting(one, heads, restore_setting);
-      if (one.head.relations && !one.head.relations->sources.empty())
+      if (one.head.relations && !one.head.relations->sources.empty()) {
         end.restored_from = one.head.relations->sources.back();
+      }
     }
     for (const cluster::BackupEnd& end : ends) highest = std::max(highest, end.revision);
     if (done) std::exchange(done, nullptr)(BackupSurvey::Found{ends, highest});

@@ -73,8 +73,9 @@ Relations OtherClusters::Update(Relations relations) const {
   // its revision bump.
   const bool was_restored =
       restore || parts_.kv_store.Latest().revision() > static_cast<Revision>(kRevisionBump);
-  if (was_restored && parts_.options.restore_setting != 0)
+  if (was_restored && parts_.options.restore_setting != 0) {
     relations.restore_setting = parts_.options.restore_setting;
+  }
   // Record at most kSeenMax other clusters. Prefer those with the highest revisions, which are the
   // newest, because a restored cluster starts above all others.
   std::vector<uint64_t> seen = listed_.value_or(std::vector<uint64_t>());

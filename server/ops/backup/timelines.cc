@@ -61,8 +61,9 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
     ASSIGN_OR_RETURN(const Index locked, FindLockedEntry(repository, end));
     end.locked = locked != 0;
     // Unless a fork is already proven, compare what little is known about the unreadable objects.
-    if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged)
+    if (end.locked && lineage.Compare(end.claim) != Lineage::Match::kDiverged) {
       end.claim = end.found.head ? head_claim : EntryClaim{.index = locked};
+    }
   }
   end.match = lineage.Compare(end.claim);
   return end;

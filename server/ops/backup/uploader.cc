@@ -81,12 +81,14 @@ void Uploader::Round() {
   const absl::Duration now = parts_.runtime.Uptime();
   // This member can claim to be the only uploader only after a run of quick, successful uploads. A
   // slow round ends the run, because it may have overwritten another member's `head` unnoticed.
-  if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2)
+  if (!status.ok() || !uploads_ || now - began > RoundPeriod(parts_.options) / 2) {
     alone_since_ = now;
+  }
   if (!status.ok()) {
     waiting_since_ = now;  // Delay a takeover, so the leader uploads first after an outage.
-    if (!absl::IsCancelled(status) && error_limit_.Allow(now))
+    if (!absl::IsCancelled(status) && error_limit_.Allow(now)) {
       spdlog::warn("backup: {}", Message(status));
+    }
   }
   // Run the base manager even after a failed upload: it deletes expired objects, which frees a full
   // store.
@@ -95,8 +97,9 @@ void Uploader::Round() {
   const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? head_authenticity_ : status));
-  if (error.empty() && !published_.error.empty())
+  if (error.empty() && !published_.error.empty()) {
     spdlog::info("backup: the backup storage has recovered");
+  }
   published_ = {.head = stored_,
                 .complete_at = complete ? parts_.Now() : published_.complete_at,
                 .error = error,
@@ -207,8 +210,9 @@ absl::Status Uploader::ChooseTimeline() {
   std::ranges::copy_if(found.locked, std::back_inserter(found.all),
                        [this](uint64_t number) { return number < timeline_; });
   for (const uint64_t number : found.all) {
-    if (number != timeline_)
+    if (number != timeline_) {
       other_timelines_.push_back(kv::TimelineId(parts_.replica.cluster_id(), number));
+    }
   }
   if (timeline_ == before) return absl::OkStatus();
   head_ = stored_ = {};
@@ -413,8 +417,9 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
   head_.landmark = lineage.LandmarkAt(head_.last.index);
   // Only the leader records which other clusters it has seen, because that record proves that this
   // cluster was still alive. A member without a quorum may have outlived its cluster.
-  if (parts_.replica.leading())
+  if (parts_.replica.leading()) {
     head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
+  }
   if (head_ == stored_ && head_authenticity_.ok()) return absl::OkStatus();
   RETURN_IF_ERROR(repository.WriteHead(head_));
   if (stored_.uploader != head_.uploader) {

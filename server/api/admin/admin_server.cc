@@ -38,8 +38,7 @@ std::string Remarks() {
   }
   if (const uint64_t shortages = DescriptorShortages(); shortages > 0) {
     lines += fmt::format(
-        "[ ]connections: too many files and connections were open {} times since the start; raise "
-        "the limit (ulimit -n)\n",
+        "[ ]connections: too many open files {} times since startup; raise the limit (ulimit -n)\n",
         shortages);
   }
   return lines;
@@ -153,7 +152,7 @@ void AdminServer::AnswerProbes(ProbeKind kind, const HttpRequest& request, HttpR
                       : fmt::format("[-]{} failed: {}\n", answer.name, Message(answer.status));
         }
         if (kind == ProbeKind::kReady) lines += Remarks();
-        if (!stopping.empty()) lines += fmt::format("[ ]stopping waits for: {}\n", stopping);
+        if (!stopping.empty()) lines += fmt::format("[ ]shutdown is waiting for: {}\n", stopping);
         if (!all_ok) {
           std::move(respond)({503, lines + "\n"});
         } else {

@@ -149,29 +149,27 @@ void AddProcess(MetricsPage& page) {
   const size_t files = CountOpenFiles();
   rlimit limit{};
   getrlimit(RLIMIT_NOFILE, &limit);
-  page.AddCounter("process_cpu_seconds_total", "CPU time of the process, user and system.",
+  page.AddCounter("process_cpu_seconds_total", "Total user and system CPU time in seconds.",
                   (ProcessStat(14) + ProcessStat(15)) / ticks);
   page.AddGauge("process_start_time_seconds",
                 "Start time of the process in seconds since the epoch.",
                 BootTime() + ProcessStat(22) / ticks);
-  page.AddGauge("process_virtual_memory_bytes", "Address space in use.", ProcessStat(23));
-  page.AddGauge("process_resident_memory_bytes", "Memory in use.", ResidentBytes());
+  page.AddGauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", ProcessStat(23));
+  page.AddGauge("process_resident_memory_bytes", "Resident memory size in bytes.", ResidentBytes());
   page.AddGauge("process_open_fds", "Open file descriptors.", files);
-  page.AddGauge("process_max_fds", "Limit of open file descriptors.", limit.rlim_cur);
-  page.AddCounter("kvd_fd_exhaustions_total",
-                  "New connections that found too many files and connections open.",
+  page.AddGauge("process_max_fds", "Maximum number of open file descriptors.", limit.rlim_cur);
+  page.AddCounter("kvd_fd_exhaustions_total", "New connections that hit the open file limit.",
                   DescriptorShortages());
   page.AddGauge("os_fd_used", "Open file descriptors.", files);
-  page.AddGauge("os_fd_limit", "Limit of open file descriptors.", limit.rlim_cur);
+  page.AddGauge("os_fd_limit", "Maximum number of open file descriptors.", limit.rlim_cur);
 }
 
 void AddVersions(MetricsPage& page) {
-  page.AddGauge("etcd_server_version", "The etcd version whose API this member speaks, as a label.",
-                1, {{"server_version", std::string(kApiVersion)}});
-  page.AddGauge("etcd_cluster_version",
-                "The etcd version whose API this cluster speaks, as a label.", 1,
+  page.AddGauge("etcd_server_version", "The etcd API version of this member, as a label.", 1,
+                {{"server_version", std::string(kApiVersion)}});
+  page.AddGauge("etcd_cluster_version", "The etcd API version of the cluster, as a label.", 1,
                 {{"cluster_version", std::string(kApiMinorVersion)}});
-  page.AddGauge("kvd_build_info", "This build of kvd, as a label.", 1,
+  page.AddGauge("kvd_build_info", "The kvd version, as a label.", 1,
                 {{"version", std::string(kKvdVersion)}});
 }
 
@@ -183,7 +181,7 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_server_is_learner", "1 if this member is a learner.", g.learner ? 1 : 0);
   page.AddGauge("kvd_member_is_standby", "1 if this member is a learner that serves clients.",
                 g.standby ? 1 : 0);
-  page.AddGauge("etcd_server_id", "The member's id, as a label.", 1,
+  page.AddGauge("etcd_server_id", "The member ID, as a label.", 1,
                 {{"server_id", Hex(g.member_id)}});
   page.AddGauge("etcd_server_proposals_committed_total", "Index of the last committed entry.",
                 g.replica.commit);
@@ -194,22 +192,20 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_server_quota_backend_bytes",
                 "Maximum size of the data: the quota or what the disk allows, whichever is less.",
                 g.db_bytes_max);
-  page.AddGauge("etcd_mvcc_db_total_size_in_bytes",
-                "Size of the data: keys with their values and old versions.", g.db_bytes);
+  page.AddGauge("etcd_mvcc_db_total_size_in_bytes", "Size of the data, including old revisions.",
+                g.db_bytes);
   page.AddGauge("etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Size of the data, too, because kvd needs no defragmentation.", g.db_bytes);
-  page.AddGauge(
-      "kvd_storage_state_file_bytes",
-      "Size of the files that hold the data, with what is deleted and not cleaned up yet.",
-      g.db_file_bytes);
+                "Same as the total size, because kvd needs no defragmentation.", g.db_bytes);
+  page.AddGauge("kvd_storage_state_file_bytes",
+                "Size of the data files, including space not yet reclaimed.", g.db_file_bytes);
   page.AddGauge("etcd_debugging_mvcc_current_revision", "Current revision of the store.",
                 g.revision);
-  page.AddGauge("etcd_debugging_mvcc_compact_revision", "Revision that the store is compacted to.",
+  page.AddGauge("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction.",
                 g.compact_revision);
   page.AddGauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", g.watch.streams);
   page.AddGauge("etcd_debugging_mvcc_watcher_total", "Open watches.", g.watch.watchers);
   page.AddGauge("etcd_debugging_mvcc_slow_watcher_total",
-                "Watches that lag behind or whose client does not read.", g.watch.slow);
+                "Watches that are lagging or whose client is not reading.", g.watch.slow);
   page.AddGauge("etcd_debugging_mvcc_pending_events_total",
                 "Events not yet processed by the watch hub.", g.watch.pending_events);
   page.AddCounter("etcd_debugging_mvcc_events_total", "Events sent to watchers.",
@@ -224,10 +220,10 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
         {"write_buffers", g.db_memory.write_buffers},
         {"caches", g.db_memory.caches},
         {"clients", g.client_bytes}}) {
-    page.AddGauge("kvd_memory_bytes", "What the process uses memory for.", bytes, {{"use", use}});
+    page.AddGauge("kvd_memory_bytes", "Memory usage by purpose.", bytes, {{"use", use}});
   }
   page.AddGauge("kvd_inflight_bytes", "Bytes of proposals in progress.", g.replica.inflight_bytes);
-  page.AddGauge("kvd_leaderless_seconds", "Seconds since this member last knew a leader.",
+  page.AddGauge("kvd_leaderless_seconds", "Seconds since this member last had a leader.",
                 absl::ToDoubleSeconds(g.replica.leaderless));
 }
 
@@ -235,8 +231,7 @@ void AddStorage(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_debugging_mvcc_keys_total", "Keys in the store.", g.keys);
   page.AddGauge("kvd_leases", "Leases in the store.", g.leases);
   page.AddGauge("kvd_raft_log_entries", "Entries in the log.", g.replica.log_entries);
-  page.AddGauge("kvd_storage_compaction_debt_bytes",
-                "Bytes that RocksDB must still rewrite to merge the files of the data.",
+  page.AddGauge("kvd_storage_compaction_debt_bytes", "Bytes pending RocksDB compaction.",
                 g.compaction_debt_bytes);
   page.AddCounter("kvd_audit_lines_lost_total", "Lines that could not be written to --audit-log.",
                   g.audit_lines_lost);
@@ -259,41 +254,41 @@ void AddQuotas(const QuotaReport& report, MetricsPage& page) {
     if (!report.public_prefixes) continue;
     const kvd::v1::Quota& quota = status.quota();
     const MetricsPage::Labels prefix = {{"prefix", absl::CHexEscape(quota.prefix())}};
-    page.AddGauge("kvd_quota_used_bytes", "Bytes below a prefix, with the history.", status.bytes(),
-                  prefix);
-    page.AddGauge("kvd_quota_history_bytes", "Bytes of the history below a prefix.",
+    page.AddGauge("kvd_quota_used_bytes", "Bytes under a prefix, including history.",
+                  status.bytes(), prefix);
+    page.AddGauge("kvd_quota_history_bytes", "Bytes of history under a prefix.",
                   status.history_bytes(), prefix);
-    page.AddGauge("kvd_quota_used_keys", "Keys below a prefix.", status.keys(), prefix);
-    page.AddGauge("kvd_quota_limit_bytes", "Limit of the bytes. 0: none.", quota.bytes(), prefix);
-    page.AddGauge("kvd_quota_limit_keys", "Limit of the keys. 0: none.", quota.keys(), prefix);
-    page.AddGauge("kvd_quota_limit_writes_per_second", "Limit of the rate of puts. 0: none.",
+    page.AddGauge("kvd_quota_used_keys", "Keys under a prefix.", status.keys(), prefix);
+    page.AddGauge("kvd_quota_limit_bytes", "Size limit, or 0 if none.", quota.bytes(), prefix);
+    page.AddGauge("kvd_quota_limit_keys", "Key limit, or 0 if none.", quota.keys(), prefix);
+    page.AddGauge("kvd_quota_limit_writes_per_second", "Rate limit for puts, or 0 if none.",
                   quota.writes_per_second(), prefix);
-    page.AddCounter("kvd_quota_writes_total", "Puts of the whole cluster below a prefix.",
-                    status.writes(), prefix);
-    page.AddCounter("kvd_quota_rejections_total",
-                    "Requests to this member that a quota has refused.", status.refusals(), prefix);
+    page.AddCounter("kvd_quota_writes_total", "Puts under a prefix, cluster-wide.", status.writes(),
+                    prefix);
+    page.AddCounter("kvd_quota_rejections_total", "Requests to this member rejected by a quota.",
+                    status.refusals(), prefix);
   }
   page.AddGauge("kvd_quota_max_usage_ratio",
-                "Used share of the bytes or keys of the fullest quota.", fullest / 100);
+                "Highest ratio of usage to limit among all byte and key quotas.", fullest / 100);
 }
 
 void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
-  page.AddGauge("kvd_backup_enabled", "1 if this member has --backup-url.",
+  page.AddGauge("kvd_backup_enabled", "1 if --backup-url is set on this member.",
                 backup.interval_seconds() > 0);
   page.AddGauge("kvd_backup_is_uploader", "1 if this member uploads the backup.", backup.uploads());
-  page.AddGauge("kvd_backup_failing", "1 if this member has an error with the backup.",
+  page.AddGauge("kvd_backup_failing", "1 if the backup is failing on this member.",
                 !backup.error().empty());
   page.AddGauge("kvd_backup_restorable_timestamp_seconds",
-                "Time of the newest state that the backup can restore. 0: none is known.",
+                "Time of the latest restore point, or 0 if none is known.",
                 backup.restorable_time());
-  page.AddGauge("kvd_backup_restorable_revision", "Newest revision that the backup can restore.",
+  page.AddGauge("kvd_backup_restorable_revision", "Latest revision that the backup can restore.",
                 backup.restorable_revision());
   page.AddGauge("kvd_backup_first_timestamp_seconds",
-                "Time from which the backup can restore every state. 0: not known.",
+                "Start of the point-in-time recovery window, or 0 if unknown.",
                 backup.first_time());
-  page.AddGauge("kvd_backup_has_gap", "1 if the backup lacks states within its retention.",
+  page.AddGauge("kvd_backup_has_gap", "1 if the backup has a gap within its retention period.",
                 backup.has_hole());
-  page.AddGauge("kvd_backup_other_timelines", "Other histories of this cluster in the backup.",
+  page.AddGauge("kvd_backup_other_timelines", "Other timelines of this cluster in the backup.",
                 backup.other_timelines_size());
   page.AddGauge("kvd_backup_other_clusters",
                 "Other clusters that share the backup URL and prevent an automatic restore.",
@@ -302,7 +297,7 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
                 "Approximate age of the oldest write that the backup cannot restore yet.",
                 backup.lag_seconds());
   page.AddGauge("kvd_backup_verified_timestamp_seconds",
-                "Time of the last successful verification of the backup. 0: never.",
+                "Time of the last successful backup verification, or 0 if never.",
                 backup.verified_time());
   page.AddGauge("kvd_backup_interval_seconds", "Value of --backup-interval.",
                 backup.interval_seconds());
@@ -310,14 +305,14 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
                 backup.verify_interval_seconds());
 }
 
-void AddClients(const HttpStats& port, const RejectionCounts& refusals, MetricsPage& page) {
-  page.AddGauge("kvd_client_connections", "Open connections of the client port.",
+void AddClients(const HttpStats& port, const RejectionCounts& rejections, MetricsPage& page) {
+  page.AddGauge("kvd_client_connections", "Open connections on the client port.",
                 port.connections.load());
   std::map<std::string, uint64_t> reasons = {{"memory", port.shed.load()},
                                              {"too_large", port.too_large.load()}};
-  for (size_t i = 0; i < kRejections.size(); ++i) reasons[kRejections[i].second] += refusals[i];
+  for (size_t i = 0; i < kRejections.size(); ++i) reasons[kRejections[i].second] += rejections[i];
   for (const auto& [reason, count] : reasons) {
-    page.AddCounter("kvd_requests_rejected_total", "Requests that this member has refused.", count,
+    page.AddCounter("kvd_requests_rejected_total", "Requests rejected by this member.", count,
                     {{"reason", reason}});
   }
 }
@@ -330,15 +325,15 @@ struct PeerConnection {
 void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, MetricsPage& page) {
   const raft::Members& members = g.replica.core.members;
   const auto is_up = [&](MemberId member) { return member == g.member_id || peers[member].active; };
-  page.AddGauge("kvd_cluster_voters", "Voters of the cluster.", members.voters.size());
+  page.AddGauge("kvd_cluster_voters", "Voters in the cluster.", members.voters.size());
   page.AddGauge("kvd_cluster_failure_tolerance",
-                "Voters that may still fail before the quorum is lost, by this member's "
-                "connections. Negative: it is lost.",
+                "Voters that can fail without losing quorum, as seen by this member. Negative if "
+                "quorum is lost.",
                 raft::FailureTolerance(members, is_up));
   const Index commit = g.replica.followers_commit;
   for (const raft::FollowerStatus& follower : g.replica.followers) {
     page.AddGauge("kvd_raft_follower_lag_entries",
-                  "Committed entries that a follower has not acknowledged. Only on the leader.",
+                  "Committed entries that a follower has not acknowledged (leader only).",
                   commit - std::min(commit, follower.match), {{"member", Hex(follower.id)}});
   }
   for (const MemberId member : members.All()) {
@@ -356,23 +351,21 @@ void AddSlownessMetrics(const Gauges& g, MetricsPage& page) {
   if (!g.replica.health_stats) return;
   const HealthStats& health_stats = g.replica.health_stats->members.at(g.member_id);
   for (const char* cause : {"disk", "processor", "link", "apply"}) {
-    page.AddGauge("kvd_member_slow", "1 if the status reports this member as slow for this cause.",
+    page.AddGauge("kvd_member_slow", "1 if this member is reported as slow, by cause.",
                   ReportedCause(health_stats.slow, g.slow_tolerance) == cause, {{"cause", cause}});
   }
   if (health_stats.sync_time) {
-    page.AddGauge(
-        "kvd_disk_sync_seconds",
-        "Recent median time of a log sync. A sync that hangs counts once it exceeds the median.",
-        absl::ToDoubleSeconds(*health_stats.sync_time));
+    page.AddGauge("kvd_disk_sync_seconds",
+                  "Recent median log sync time, or the age of a hanging sync if that is longer.",
+                  absl::ToDoubleSeconds(*health_stats.sync_time));
   }
   if (health_stats.cpu_delay) {
     page.AddGauge("kvd_cpu_delay_seconds", "Recent median delay of this member's timers.",
                   absl::ToDoubleSeconds(*health_stats.cpu_delay));
   }
-  page.AddGauge(
-      "kvd_cpu_throttled_ratio",
-      "Share of the time for which a CPU limit stops the process; 0 if no limit is known.",
-      health_stats.cpu.throttled.value_or(0));
+  page.AddGauge("kvd_cpu_throttled_ratio",
+                "Fraction of time throttled by a CPU limit, or 0 if no limit is known.",
+                health_stats.cpu.throttled.value_or(0));
   if (const std::optional<absl::Duration>& skew = g.replica.health_stats->clock_skew) {
     page.AddGauge("kvd_clock_skew_seconds",
                   "How far this member's clock is ahead of the cluster time; negative if behind.",
@@ -381,12 +374,12 @@ void AddSlownessMetrics(const Gauges& g, MetricsPage& page) {
 }
 
 void AddDiskHealth(MetricsPage& page, const kvd::v1::DiskHealth& disk) {
-  page.AddGauge("kvd_disk_corrupt", "1 if the member knows of damage on its disk.",
+  page.AddGauge("kvd_disk_corrupt", "1 if the member has detected corruption on its disk.",
                 !disk.damage().empty());
   page.AddGauge("kvd_disk_last_repair_timestamp_seconds",
-                "When the member last repaired its disk; 0: never.", disk.last_repair_time());
+                "Time of the last disk repair, or 0 if never.", disk.last_repair_time());
   page.AddGauge("kvd_disk_last_scrub_timestamp_seconds",
-                "When this process last read all its files without an error; 0: not yet.",
+                "Time of the last error-free scrub, or 0 if none since startup.",
                 disk.last_scrub_time());
 }
 
@@ -448,9 +441,9 @@ struct Metrics::State {
       CounterFamily("grpc_server_msg_received_total", "Messages received from clients.");
   Family<Counter>& rpc_sent =
       CounterFamily("grpc_server_msg_sent_total", "Messages sent to clients.");
-  Family<Histogram>& rpc_duration = HistogramFamily(
-      "grpc_server_handling_seconds",
-      "Duration of RPCs on the server, without streams and calls that wait by nature.");
+  Family<Histogram>& rpc_duration =
+      HistogramFamily("grpc_server_handling_seconds",
+                      "RPC latency, excluding streams and long-running calls such as locks.");
   Counter& client_received_bytes =
       NewCounter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.");
   Counter& client_sent_bytes =
@@ -508,10 +501,9 @@ struct Metrics::State {
       NewCounter("kvd_slow_requests_total",
                  "Requests that took longer than --warning-unary-request-duration.");
   Counter& spans_exported =
-      NewCounter("kvd_spans_exported_total", "Spans that the collector of traces has accepted.");
-  Counter& spans_dropped =
-      NewCounter("kvd_spans_dropped_total",
-                 "Spans that did not fit into the queue, or that the collector did not confirm.");
+      NewCounter("kvd_spans_exported_total", "Spans accepted by the trace collector.");
+  Counter& spans_dropped = NewCounter(
+      "kvd_spans_dropped_total", "Spans dropped because the queue was full or the export failed.");
 
   Counter& leases_granted = NewCounter("etcd_debugging_lease_granted_total", "Leases granted.");
   Counter& leases_revoked =
@@ -530,7 +522,7 @@ struct Metrics::State {
   Counter& health_bad = NewCounter("etcd_server_health_failures", "Failed /health requests.");
 
   const std::shared_ptr<HttpStats> client_port = std::make_shared<HttpStats>();
-  RejectionCounts refusals{};
+  RejectionCounts rejections{};
 
   Mutex rpcs_mutex;
   std::map<std::string, std::unique_ptr<CountedRpc>> rpcs ABSL_GUARDED_BY(rpcs_mutex);
@@ -568,7 +560,7 @@ class Metrics::CountedRpc final : public RpcMetrics {
     const bool by_quota = !status.ok() && kQuotaExceededTag.IsOn(status);
     (by_quota ? HandledCounterAt(kQuotaCode) : HandledCounterFor(status.code())).Increment();
     for (size_t i = 0; !status.ok() && i < kRejections.size(); ++i) {
-      if (Message(status) == kRejections[i].first.text) ++state_->refusals[i];
+      if (Message(status) == kRejections[i].first.text) ++state_->rejections[i];
     }
     if (!timed_) return;
     Histogram* histogram = duration_histogram_.load(std::memory_order_acquire);
@@ -790,7 +782,7 @@ std::string Metrics::Scrape() {
       AddPeers(gauges, std::move(connections), page);
     }
   }
-  AddClients(*state_->client_port, state_->refusals, page);
+  AddClients(*state_->client_port, state_->rejections, page);
   AddVersions(page);
   AddProcess(page);
   return page.Text();

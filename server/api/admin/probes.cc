@@ -56,7 +56,7 @@ void Probes::Ask(ProbeKind kind, const std::function<bool(std::string_view)>& wa
   }
   if (closed) {
     if (closed->empty() && waits_for_) closed = waits_for_();
-    if (closed->empty()) closed = "the member has not started to serve";
+    if (closed->empty()) closed = "the member is not serving yet";
     round->answers.push_back({std::string(kClosed), absl::UnavailableError(*closed)});
   }
   CountDown(*round);

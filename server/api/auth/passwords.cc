@@ -36,7 +36,7 @@ absl::Status CheckPassword(std::string_view password) {
   }
   if (password.find('\0') == std::string_view::npos) return absl::OkStatus();
   return absl::InvalidArgumentError(
-      "the password contains a NUL byte, and bcrypt would ignore the rest; choose another one");
+      "the password must not contain a NUL byte, because bcrypt would truncate it there");
 }
 
 absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
@@ -45,13 +45,13 @@ absl::StatusOr<PasswordFile> ReadPasswordFile(const std::string& path, int cost,
   if (!text.starts_with(kPasswordHashPrefix)) {
     text.erase(text.find_last_not_of("\r\n") + 1);
     if (!text.empty() && CheckPassword(text).ok()) return PasswordFile{.text = text};
-    return InvalidArgument("{} must have 1 to 72 bytes without NUL", path);
+    return InvalidArgument("{} must contain a password of 1 to 72 bytes, with no NUL bytes", path);
   }
   const std::string hash(Trim(text).substr(kPasswordHashPrefix.size()));
   const int cost_max = std::max(cost, kImportedCostMax);
   if (IsBcryptHash(hash, cost_max)) return PasswordFile{.text = hash, .is_hash = true};
-  return InvalidArgument("{} must have a bcrypt hash with a cost of at most {} after \"{}\"", path,
-                         cost_max, kPasswordHashPrefix);
+  return InvalidArgument("{} must contain a bcrypt hash with a cost of at most {} after \"{}\"",
+                         path, cost_max, kPasswordHashPrefix);
 }
 
 PasswordHasher::PasswordHasher(Runtime* runtime, int cost, int threads, Sources sources)

@@ -17,7 +17,7 @@ namespace kv::auth {
 std::string RandomSecret() {
   std::string secret(kSecretBytes, '\0');
   KV_CHECK(RAND_priv_bytes(reinterpret_cast<unsigned char*>(secret.data()), kSecretBytes) == 1,
-           "OpenSSL gave no random numbers");
+           "OpenSSL failed to generate random bytes");
   return secret;
 }
 

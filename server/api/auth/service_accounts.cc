@@ -29,11 +29,12 @@ absl::Status ServiceAccounts::SetKeys(Source source, const std::string& key_set,
                                       std::string_view own_token) {
   const std::optional<Claims> own = PeekClaims(own_token);
   if (!own || own->issuer.empty()) {
-    return absl::FailedPreconditionError("the token of this pod names no issuer");
+    return absl::FailedPreconditionError("this pod's ServiceAccount token has no issuer");
   }
   if (std::ranges::count(own->audiences, audience_) > 0) {
     return FailedPrecondition(
-        "--auth-kubernetes={} is the audience of the API server; choose another name", audience_);
+        "--auth-kubernetes={} is the audience of the API server; choose a different audience",
+        audience_);
   }
   ASSIGN_OR_RETURN(JwtKeys keys, JwtKeys::FromKeySet(key_set));
   const bool fetched = source == Source::kFetched;
@@ -84,8 +85,7 @@ absl::StatusOr<bool> ServiceAccounts::Verify(std::string_view token, const Claim
   if (refetched_since_first_use) return false;
   return absl::UnavailableError(
       "its signing key is unknown, and this member has yet to fetch the current ServiceAccount "
-      "keys "
-      "from the Kubernetes API server");
+      "keys from the Kubernetes API server");
 }
 
 }  // namespace kv::auth

@@ -34,7 +34,7 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
   } else if (field == "roles") {
     target = user.mutable_roles();
   } else {
-    return FailedPrecondition("{} must be password-file, read, readwrite or roles",
+    return FailedPrecondition("unknown field {}; expected password-file, read, readwrite or roles",
                               QuoteForLog(field));
   }
   if (!list.IsSequence()) return FailedPrecondition("{} must be a list", field);
@@ -42,7 +42,8 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
     std::string text = item.Scalar();
     // Reject an empty prefix: it would grant access to all keys, and an unset template variable
     // could produce one by accident.
-    if (text.empty()) return FailedPrecondition("each item of {} must be a non-empty text", field);
+    if (text.empty())
+      return FailedPrecondition("each item of {} must be a non-empty string", field);
     if (field == "roles" && text != kRoot && text != kObserverRole) {
       return FailedPrecondition("roles may contain only {} and {}", kRoot, kObserverRole);
     }
@@ -88,7 +89,7 @@ absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_p
     const std::string name = entry.first.Scalar();
     const bool is_new = names.insert(name).second;
     const absl::Status read = is_new ? ReadUser(name, entry.second, read_password, file, bytes)
-                                     : FailedPrecondition("the name appears twice");
+                                     : FailedPrecondition("duplicate user name");
     if (!read.ok()) return FailedPrecondition("user {}: {}", QuoteForLog(name), Message(read));
   }
   file.digest = HexSha256(file.declared.SerializeAsString());
@@ -105,7 +106,7 @@ absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_p
 absl::StatusOr<UsersFile> ReadUsersFile(const Settings& settings, const Sources& sources) {
   ASSIGN_OR_RETURN(const std::string text, sources.read_file(settings.users_file));
   if (text.size() > kDeclaredBytesMax) {
-    return FailedPrecondition("must have at most {} bytes", kDeclaredBytesMax);
+    return FailedPrecondition("the file is larger than {} bytes", kDeclaredBytesMax);
   }
   const auto read_password = [&](const std::string& path) {
     return ReadPasswordFile(path, settings.bcrypt_cost, sources);

@@ -232,7 +232,7 @@ absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& 
     least = std::min(least, spare);
     if (spare >= bytes) continue;
     return ResourceExhausted(
-        "to delete these keys takes {} MiB of memory on every member, but member {} {}; nothing "
+        "deleting these keys requires {} MiB of memory on every member, but member {} {}; nothing "
         "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
         bytes >> 20, member.name(),
         spare == 0 ? "has not reported its memory"

@@ -20,12 +20,12 @@ void MemoryGuard::Measure() {
   available_bytes_ = available << 10;
   if (size_ == CacheSize::kFull && available < total / 20) {
     spdlog::warn(
-        "the machine is short of memory: {} of {} MiB are available; the caches shrink to a "
-        "quarter, so reads may be slower",
+        "the host is low on memory ({} of {} MiB available); shrinking the caches to 25%, which "
+        "may slow down reads",
         available >> 10, total >> 10);
     size_ = CacheSize::kQuarter;
   } else if (size_ == CacheSize::kQuarter && available > total / 10) {
-    spdlog::info("the machine has {} MiB of memory available again; the caches may grow",
+    spdlog::info("the host is no longer low on memory ({} MiB available); restoring the cache size",
                  available >> 10);
     size_ = CacheSize::kFull;
   }

@@ -70,22 +70,22 @@ QuotaReconciler::Plan QuotaReconciler::PlanDeclared() const {
 
 std::string QuotaReconciler::warning() const {
   if (PlanDeclared().conflict_error.ok()) return "";
-  return "a declared quota is not in force, because it conflicts with the quotas from "
-         "\"kvctl quota set\"; the leader's log names it";
+  return "a declared quota is not in effect because it conflicts with quotas created by \"kvctl "
+         "quota set\"; see the leader's log for details";
 }
 
 void QuotaReconciler::Tick() {
   if (!parts_.replica->leading() || parts_.store->health() != raft::Health::kHealthy) return;
   const Plan plan = PlanDeclared();
   for (const std::string& prefix : plan.removed) {
-    spdlog::warn("removing the quota of {}, because this leader's settings do not declare it",
+    spdlog::warn("removing the quota for {} because the leader's configuration does not declare it",
                  QuoteForLog(prefix));
     Propose(RemoveQuotaCommand(prefix));
   }
   if (!plan.set.empty()) spdlog::info("setting declared quotas: count={}", plan.set.size());
   for (const Quota& quota : plan.set) Propose(SetQuotaCommand(QuotaMessage(quota)));
   if (!plan.conflict_error.ok() && warnings_.Allow(parts_.runtime->Uptime())) {
-    spdlog::warn("a declared quota is not in force: {}", Message(plan.conflict_error));
+    spdlog::warn("a declared quota is not in effect: {}", Message(plan.conflict_error));
   }
   if (!NeedsMeasurement(parts_.store->Latest())) return;
   const bool already_measuring = measuring_.exchange(true);
@@ -105,7 +105,7 @@ void QuotaReconciler::Measure() {
   const absl::StatusOr<Quotas> measured = view.MeasureQuotas();
   if (absl::IsCancelled(measured.status())) return;
   if (!measured.ok()) {
-    return spdlog::warn("cannot measure the use of quotas: {}", Message(measured.status()));
+    return spdlog::warn("cannot measure quota usage: {}", Message(measured.status()));
   }
   const Quotas& counted = *view.quotas();
   kvd::internal::QuotaCorrection correction;

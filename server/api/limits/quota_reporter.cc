@@ -10,8 +10,8 @@ void QuotaReporter::CountIfRejected(const absl::Status& error) {
   if (!prefix) return;
   const MutexLock lock(mutex_);
   // With this many entries, most belong to quotas that no longer exist, so start over.
-  if (refusals_.size() > 2 * kQuotasMax) refusals_.clear();
-  ++refusals_[*prefix];
+  if (rejections_.size() > 2 * kQuotasMax) rejections_.clear();
+  ++rejections_[*prefix];
 }
 
 std::vector<kvd::v1::QuotaStatus> QuotaReporter::Describe() const {
@@ -29,8 +29,8 @@ std::vector<kvd::v1::QuotaStatus> QuotaReporter::Describe() const {
     status.set_measuring(!quota.measured);
     status.set_writes(use.writes);
     const MutexLock lock(mutex_);
-    const auto refused = refusals_.find(quota.prefix);
-    if (refused != refusals_.end()) status.set_refusals(refused->second);
+    const auto rejected = rejections_.find(quota.prefix);
+    if (rejected != rejections_.end()) status.set_refusals(rejected->second);
   }
   return all;
 }

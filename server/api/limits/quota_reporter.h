@@ -24,7 +24,7 @@ class QuotaReporter {
   const KvStore* const store_;
   mutable Mutex mutex_;
   // The number of rejected writes for each quota prefix.
-  std::map<std::string, int64_t> refusals_ ABSL_GUARDED_BY(mutex_);
+  std::map<std::string, int64_t> rejections_ ABSL_GUARDED_BY(mutex_);
 };
 
 }  // namespace kv::api

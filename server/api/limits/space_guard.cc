@@ -115,8 +115,8 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
     const bool is_short = disk->IsTooSmallFor(parts_.store->data_bytes());
     if (is_short && !was_short_) {
       spdlog::warn(
-          "the disk is short of space: kvd uses {} bytes, and {} are free; writes that add data "
-          "need a quorum of voters with room; enlarge the disk, or delete other files on it",
+          "low disk space: kvd uses {} bytes and {} are free; writes that add data require enough "
+          "space on a quorum of voters; expand the disk or delete other files on it",
           disk->used, disk->free);
     }
     was_short_ = is_short;
@@ -165,7 +165,7 @@ void SpaceGuard::Measure() {
   // There is room, so forget the last rejected write.
   const bool was_rejecting = rejected_bytes_.exchange(0) != 0;
   if (was_rejecting && MayLog(resumed_log_limit_))
-    spdlog::info("the disks have room again, so writes are no longer rejected for lack of space");
+    spdlog::info("disk space is available again; no longer rejecting writes for lack of space");
 }
 
 // Returns the maximum data size while nearly full voters stand in for the `absent` ones (rule 3 in
@@ -205,9 +205,9 @@ bool SpaceGuard::MayLog(LogLimit& limit) {
 void SpaceGuard::LogAlarm() {
   if (!MayLog(alarm_log_limit_)) return;
   spdlog::warn(
-      "database space exceeded: raising the NOSPACE alarm, because the quota leaves too little "
-      "room (data={} bytes, --quota-backend-bytes={}). All members reject writes that add data; "
-      "delete keys and compact, or raise the quota, and then run \"kvctl alarm disarm\"",
+      "database space exceeded: raising the NOSPACE alarm because the storage quota is reached "
+      "(data={} bytes, --quota-backend-bytes={}). All members reject writes that add data; delete "
+      "keys and compact, or raise the quota, and then run \"kvctl alarm disarm\"",
       DataBytes(), QuotaBytes());
 }
 
@@ -216,16 +216,16 @@ void SpaceGuard::LogRejection(int64_t bytes) {
   const int64_t quota = QuotaBytes();
   if (quota <= disk_limit_) {
     spdlog::warn(
-        "database space exceeded: rejected a write of {} bytes that doesn't fit the quota (data={} "
-        "bytes, --quota-backend-bytes={}); delete keys and compact, or raise the quota",
+        "database space exceeded: rejected a write of {} bytes that would exceed the quota "
+        "(data={} bytes, --quota-backend-bytes={}); delete keys and compact, or raise the quota",
         bytes, DataBytes(), quota);
     return;
   }
   spdlog::warn(
-      "database space exceeded: rejected a write of {} bytes, because too few voters have the disk "
-      "space for it (data={} bytes, current limit={}). The data may take 40% of a disk, and as "
-      "much must be free as kvd uses. Writes resume automatically once there is room; \"kvctl "
-      "status\" shows how to make some",
+      "database space exceeded: rejected a write of {} bytes because too few voters have the disk "
+      "space for it (data={} bytes, current limit={}). Data may use up to 40% of a disk, and kvd "
+      "needs as much free space as it uses. Writes resume automatically once there is enough "
+      "space; run \"kvctl status\" for advice",
       bytes, DataBytes(), disk_limit_.load());
 }
 

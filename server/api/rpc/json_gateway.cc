@@ -52,8 +52,8 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   if (!names_field) {
     return InvalidArgument("the request is not a valid JSON object of type {}", type.name());
   }
-  return InvalidArgument(
-      "a field of the request has an invalid value {}; keys and values must be base64", field);
+  return InvalidArgument("invalid value for request field {}; keys and values must be base64",
+                         field);
 }
 
 Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
@@ -211,7 +211,7 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
     pool.Post(call_.connection, call_.client_waits,
               [self = shared_from_this(), convert, input = std::move(input), held = std::move(held),
                done = std::move(done)]() mutable {
-                Converted output = absl::CancelledError("the client no longer waits");
+                Converted output = absl::CancelledError("the client canceled the request");
                 if (self->client_->call().client_waits()) {
                   held->Resize(kConversionFactor * input.size());
                   output = convert(*self->method_, std::move(input));
@@ -250,8 +250,8 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
       // A write gets UNKNOWN, because RESOURCE_EXHAUSTED would mean that nothing was changed.
       Fail(MakeStatus(
           WritesKeys(*method_) ? absl::StatusCode::kUnknown : absl::StatusCode::kResourceExhausted,
-          "the request was executed, but its response has {} bytes, and the limit for "
-          "JSON is {}; ask for less at a time, or use gRPC",
+          "the request was executed, but its response is too large for JSON ({} bytes, limit {}); "
+          "request less data at a time, or use gRPC",
           outgoing.message->size(), gateway_->response_bytes_max_));
     }
     // Skip the conversion if there is no message, or if the call has failed and would drop it.

@@ -12,9 +12,8 @@ namespace kv::api {
 namespace {
 
 absl::Status NotAMessageError(std::string_view bytes) {
-  return InternalError(
-      "cannot parse the request: its {} bytes are not a valid message of this method",
-      bytes.size());
+  return InternalError("cannot parse the request ({} bytes): not a valid message for this method",
+                       bytes.size());
 }
 
 // Searches the message and its submessages. Unlike DiscardUnknownFields, this allocates nothing, so

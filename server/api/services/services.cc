@@ -55,7 +55,7 @@ std::string DescribeClockSkew(absl::Duration skew, bool has_cluster_time) {
       absl::FormatDuration(absl::Seconds(std::round(seconds))),
       skew > absl::ZeroDuration() ? "ahead of" : "behind",
       has_cluster_time ? "the cluster time"
-                       : "another member's, and no majority says which is right");
+                       : "another member's, with no majority to decide which is correct");
 }
 
 // Removes the /livez and /readyz checks that etcd doesn't have. Manifests written for etcd, such as
@@ -273,8 +273,8 @@ class Services::Running {
       RETURN_IF_ERROR(context_.CheckStateUsable());
       return no_alarm(etcdserverpb::CORRUPT, "alarm activated: CORRUPT")();
     });
-    // Only kHealth checks whether this member's own state is damaged. kHealthSerializable is used
-    // as a liveness probe, and a restart wouldn't repair the damage.
+    // Only kHealth checks whether this member's own state is corrupt. kHealthSerializable is used
+    // as a liveness probe, and a restart wouldn't repair the corruption.
     add_check(ProbeKind::kHealth, "DAMAGE", [this] { return context_.CheckStateUsable(); });
     for (const ProbeKind kind : {ProbeKind::kHealth, ProbeKind::kHealthSerializable}) {
       add_check(kind, "NOSPACE", no_alarm(etcdserverpb::NOSPACE, "ALARM NOSPACE"));
@@ -308,7 +308,7 @@ class Services::Running {
     const ReplicaStatus status = parts_.replica->Status();
     const Index lag = status.commit - std::min(status.commit, status.applied.index);
     if (lag <= kApplyLagMax) return absl::OkStatus();
-    return Unavailable("{} committed entries are not applied yet, limit {}", lag, kApplyLagMax);
+    return Unavailable("{} committed entries are not applied yet (limit {})", lag, kApplyLagMax);
   }
 
   // Fails if this member is a standby (a learner that serves clients) and has reached its quota.
@@ -320,7 +320,8 @@ class Services::Running {
 
   absl::Status CheckHasCertificate() const {
     if (options_.http.tls->context() != nullptr) return absl::OkStatus();
-    return absl::UnavailableError("the client port has no certificate yet; the log says why");
+    return absl::UnavailableError(
+        "the client port has no certificate yet; see the log for details");
   }
 
   absl::Status ReadOneKey() const {

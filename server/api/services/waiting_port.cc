@@ -41,8 +41,8 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   if (call.token.empty() ||
       auth::NamesServiceAccount(auth::PeekClaims(call.token).value_or(auth::Claims()))) {
     return std::move(done)(absl::UnauthenticatedError(
-        "this process runs with --auth-root-password-file, so the command needs the password of "
-        "root; add --user root --password-file FILE"));
+        "this process runs with --auth-root-password-file, so the command requires the root "
+        "password; add --user root --password-file FILE"));
   }
   std::string credentials;
   if (!call.token.starts_with(kScheme) ||
@@ -55,7 +55,7 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   const auto root = passwords_->ReadRootPassword(root_password_file_);
   if (!root.ok()) {
     return std::move(done)(
-        FailedPrecondition("cannot check the password of root: {}", Message(root.status())));
+        FailedPrecondition("cannot check the root password: {}", Message(root.status())));
   }
   auto hashed = [this, call, given, root = *root,
                  done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
@@ -69,9 +69,9 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
           root.is_hash ? hash.ok() : auth::ConstantTimeEquals(given.second, root.text);
       if (matches) return std::move(done)(absl::OkStatus());
     }
-    audit_.LoginFailed(
-        call, given.first,
-        is_root ? "wrong password" : "this process is not a member and knows only root");
+    audit_.LoginFailed(call, given.first,
+                       is_root ? "wrong password"
+                               : "only root can authenticate while this process is not a member");
     std::move(done)(ToStatus(is_root ? Error::kAuthFailed : Error::kPermissionDenied));
   };
   // Run bcrypt even for a plaintext password, so that guessing is as slow here as on a member.

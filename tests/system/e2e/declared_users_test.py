@@ -121,7 +121,7 @@ def test_a_password_file_may_hold_only_a_hash(new_cluster):
     assert not any(map(accepts, ["shop-password", hashed, hashed.removeprefix("password-hash:")]))
 
     replace(root.member.folder / "shop", hashed.replace("$10$", "$31$"))
-    root.member.await_log("must have a bcrypt hash with a cost of at most 14")
+    root.member.await_log("a bcrypt hash with a cost of at most 14")
     assert accepts("second")
     assert "72 bytes" in cluster.kvctl("hash-password", "--interactive=false", stdin="x" * 73, check=False).stderr
 
@@ -169,7 +169,7 @@ def test_a_missing_password_holds_no_other_change_back(new_cluster):
     declare(cluster.members, shop={"password-file": "/missing/shop", "readwrite": ["/new/"]}, newcomer={})
     await_users(root, "shop")
     root.login("shop").do("KV/Put", key="/new/a")
-    assert "shop" not in await_warning(cluster, "a password file of --auth-users-file is missing")
+    assert "shop" not in await_warning(cluster, "a password file listed in --auth-users-file is missing")
 
 
 def test_a_user_is_not_taken_over_without_its_password(new_cluster):
@@ -197,11 +197,11 @@ def test_an_invalid_file_changes_nothing_and_fails_no_start(new_cluster):
         "{": "not valid YAML",
         "root: {}": "neither empty nor root",
         "shop:": "must be a map such as",
-        "shop: {read: ['']}": "non-empty text",
+        "shop: {read: ['']}": "non-empty string",
         "shop: {read: /a/}": "must be a list",
         "shop: {roles: [admin]}": "roles may contain only",
-        "shop: {password: x}": "must be password-file",
-        "{shop: {}, shop: {}}": "appears twice",
+        "shop: {password: x}": "expected password-file",
+        "{shop: {}, shop: {}}": "duplicate user name",
     }.items():
         replace(root.member.folder / "users", text)
         root.member.await_log(error)

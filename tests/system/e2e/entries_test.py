@@ -86,7 +86,7 @@ def test_a_key_above_the_limit_can_be_moved_read_and_deleted_but_not_put(new_clu
     warning = old.kvctl("snapshot", "restore", str(old.folder / "etcd.db"), f"--data-dir={member.data_dir}").stderr
     client = Client(new.start().members[0])
     refusal = client.ask("KV/Put", key=key)
-    assert "has 16385 bytes, but the limit is 16384" in refusal and "--max-key-bytes" in refusal
+    assert "16385 bytes, limit 16384" in refusal and "--max-key-bytes" in refusal
     assert client.ask("KV/Txn", failure=[{"request_txn": {"success": [{"request_put": {"key": key}}]}}]) == refusal
     client.do("KV/Put", key=key[1:])
     assert client.do("KV/Range", key=key).kvs[0].value == b"v"

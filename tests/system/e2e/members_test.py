@@ -201,7 +201,7 @@ def test_a_stopping_member_can_wait_until_the_quorum_does_not_need_it(new_cluste
     )
     cluster.kvctl("put", "k", "v", endpoints=leader.endpoint)
     status, checks = readiness(stops)
-    assert status == 200 and "[ ]stopping waits for: without this member only 1 of 3" in checks
+    assert status == 200 and "[ ]shutdown is waiting for: without this member only 1 of 3" in checks
     down.start()
     assert stops.await_exit() == 0
     assert "restart lock acquired" in stops.log()

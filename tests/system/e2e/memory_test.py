@@ -49,8 +49,8 @@ def test_buffers_and_caches_shrink(new_cluster):
     assert full > 50 * MIB
 
     set_available(4)
-    member.await_log("the machine is short of memory: 390 of 9765 MiB are available")
+    member.await_log("low on memory .390 of 9765 MiB available")
     await_condition("the caches to shrink", lambda: memory_for(member, "caches") < full / 2)
     set_available(11)
-    member.await_log("the caches may grow")
+    member.await_log("restoring the cache size")
     await_condition("the caches to grow", lambda: bench("range") or memory_for(member, "caches") > full * 0.8)

@@ -243,7 +243,9 @@ def test_an_idle_member_on_two_cores_has_at_most_24_threads():
             pods.run(member)
         for member in pods.members:
             member.await_log("ready to serve client requests")
-        await_condition("users", lambda: any("users are enabled" in member.log() for member in pods.members))
+        await_condition(
+            "users", lambda: any("authentication is enabled, with" in member.log() for member in pods.members)
+        )
         for member in pods.members:
             tasks = f"/proc/{member.process.pid}/task"
             await_condition(f"at most 24 threads in {member.name}", lambda: len(os.listdir(tasks)) <= 24)
@@ -277,7 +279,7 @@ class AccountPod:
             f"--desired-replicas-file={pods.folder / 'replicas'}",
         ]
         pods.tend()
-        self.pod.await_log("users are enabled")
+        self.pod.await_log("authentication is enabled, with")
         self.password = base64.b64decode(pods.root_secret["data"]["password"]).decode()
         root = Client(self.pod, tls=self.ca.context()).login("root", self.password)
         root.do("Auth/UserAdd", name=self.NAME, password="", options={"no_password": True})

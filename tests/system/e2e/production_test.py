@@ -88,7 +88,7 @@ def test_status_names_the_member_with_another_root_password(new_cluster):
     for member in cluster.members:
         (member.folder / "root").write_text(f"canary-{member.name}")
         member.start(f"--auth-root-password-file={member.folder / 'root'}")
-    differs = "--auth-root-password-file does not contain root's current password"
+    differs = "--auth-root-password-file does not contain the current root password"
     await_condition("the problem", lambda: [text.split(",")[0] for text in problems(m1)] == [f"m2: {differs}"])
     m2.await_log(differs)
     assert not re.search(r"canary|\$2b\$", json.dumps(status(m2)) + m2.log())

@@ -75,7 +75,7 @@ def test_an_export_leaves_room_for_writes_and_the_status_warns(new_cluster):
     save = ("snapshot", "save", str(cluster.folder / "backup.db"))
     resize("100m")
     await_condition("the warning", warns)
-    assert "enlarge the disk" in cluster.kvctl(*save, check=False).stderr
+    assert "not enough disk space" in cluster.kvctl(*save, check=False).stderr
     cluster.kvctl("put", "k", "v")
     resize("1g")
     await_condition("the end of the warning", lambda: not warns())

@@ -162,7 +162,7 @@ def test_locks_work_while_one_disk_is_short_and_another_voter_is_down():
             Client(healthy).do("KV/Put", key=f"bulk/{number}", value=os.urandom(500_000))
         other_program = stack.enter_context(tempfile.TemporaryFile(dir=short.data_dir))
         os.posix_fallocate(other_program.fileno(), 0, shutil.disk_usage(short.data_dir).free - (40 << 20))
-        short.await_log("the disk is low on space")
+        short.await_log("low disk space: kvd uses")
 
         stopped.stop()
         await_condition(

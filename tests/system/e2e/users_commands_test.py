@@ -170,21 +170,21 @@ def test_a_process_that_is_not_a_member_needs_the_password_of_root_from_its_file
             return result.stdout + result.stderr
 
         await_condition("the status of m1", lambda: "waiting for: " in ask("status"))
-        assert "cannot check the password of root" in ask("--user=root: recover plan")
+        assert "cannot check the root password" in ask("--user=root: recover plan")
         file.write_text("r:s\n")
         for command, answer in (
             ("recover plan", "none of the responding processes has data"),
             ("recover forget 7", "there is no bootstrap marker"),
         ):
             for login, expected in (
-                ("", "needs the password of root"),
+                ("", "requires the root password"),
                 ("--user=root:r", "authentication failed"),
                 ("--user=ann:r:s", "permission denied"),
                 ("--auth-jwt-token=x", "invalid auth token"),
-                (f"--auth-jwt-token={jwt({'sub': 'system:serviceaccount:a:b'})}", "needs the password of root"),
+                (f"--auth-jwt-token={jwt({'sub': 'system:serviceaccount:a:b'})}", "requires the root password"),
                 ("--user=root:r:s", answer),
                 (f"--user=root --password-file={file}", answer),
             ):
                 assert expected in ask(f"{login} {command}")
-        first.await_log('audit: the login of user "root" from 127.0.0.1 failed: wrong password')
-        first.await_log('audit: user "root" from 127.0.0.1 called Admin/ForgetCluster to give up cluster 7: failed')
+        first.await_log('audit: authentication failed for user "root" from 127.0.0.1: wrong password')
+        first.await_log('audit: user "root" from 127.0.0.1 called Admin/ForgetCluster to forget cluster 7: failed')

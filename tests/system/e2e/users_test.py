@@ -325,7 +325,7 @@ def test_an_old_disk_makes_no_valid_token_after_a_removal_or_an_hour(new_cluster
     others = [member for member in cluster.members if member is not old]
     honest = Client(old).enable()
     old_id = honest.do("Maintenance/Status").header.member_id
-    old.await_log("a new key for signing tokens")
+    old.await_log("rotated the token signing key")
     for member in cluster.members:
         member.kill()
     old.start(prefix=stepped)
@@ -353,7 +353,7 @@ def test_an_old_disk_makes_no_valid_token_after_a_removal_or_an_hour(new_cluster
         )
     assert accepted(honest)
     assert answers(thief) == [INVALID] * 2
-    await_condition("a new key", lambda: any("a new key for signing" in each.log() for each in others))
+    await_condition("a new key", lambda: any("token signing key" in each.log() for each in others))
     assert accepted(honest)
 
 
@@ -525,7 +525,7 @@ def test_members_enable_users_and_follow_the_password_file(new_cluster):
         member.start(f"--auth-root-password-file={file}")
     member.await_log("ready to serve")
     nobody = Client(member)
-    assert "users are not enabled yet" in nobody.ask("Auth/UserAdd", name="intruder")
+    assert "to enable authentication" in nobody.ask("Auth/UserAdd", name="intruder")
     for password in "first", "second":
         file.write_text(password + "\n")
         await_condition(
@@ -557,14 +557,14 @@ def test_administrative_calls_and_failed_logins_are_logged(new_cluster):
     lines = [line.partition("audit: ")[2] for line in member.log().splitlines() if "audit: " in line]
     by_root = 'user "root" from 127.0.0.1 called'
     assert [re.sub(r"x{99,}|(?<=: failed).*", "", line) for line in lines[3:]] == [
-        "a client without a valid login from 127.0.0.1 called Auth/AuthEnable to enable authentication: done",
+        "an unauthenticated client from 127.0.0.1 called Auth/AuthEnable to enable authentication: done",
         f'{by_root} Auth/UserAdd to add user "eve": done',
         f'{by_root} Auth/RoleAdd to add role "eve": done',
         f'{by_root} Auth/RoleGrantPermission to grant role "eve" WRITE on key "a" with range end "b": done',
         f'{by_root} Auth/UserGrantRole to grant role "eve" to user "eve": done',
-        f'user "eve" from 127.0.0.1 called Auth/UserGrantRole: refused: {DENIED}',
-        'the login of user "eve" from 127.0.0.1 failed: wrong password',
-        r'the login of user "x\"\naudit: \x1b[2J\xe2\x80\xa8"... (8017 bytes) from 127.0.0.1 failed: '
+        f'user "eve" from 127.0.0.1 called Auth/UserGrantRole: rejected: {DENIED}',
+        'authentication failed for user "eve" from 127.0.0.1: wrong password',
+        r'authentication failed for user "x\"\naudit: \x1b[2J\xe2\x80\xa8"... (8017 bytes) from 127.0.0.1: '
         "the user does not exist",
         f'{by_root} Auth/UserGrantRole to grant role "root" to user "eve": done',
         by_root + r' Auth/RoleAdd to add role "a\r\n{name}": done',
@@ -584,10 +584,10 @@ def test_every_change_is_logged_but_failed_logins_have_a_rate_limit(new_cluster)
         root.ask("Auth/Authenticate", name="root", password="wrong")
         root.do("Auth/RoleAdd", name=f"r{number}")
     member.await_log('add role "r[0-9]+": done', 50)
-    logged = member.log().count("failed: wrong password")
+    logged = member.log().count(": wrong password")
     assert logged <= 11 + time.monotonic() - began
     if logged < 50:
-        member.await_log("further failed logins that were not logged")
+        member.await_log("more failed login attempts were not logged")
 
 
 @pytest.mark.core

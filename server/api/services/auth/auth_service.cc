@@ -155,18 +155,18 @@ void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request
       }));
 }
 
-// Makes a second attempt to catch up with the leader before a login. The first may have failed only
-// because the member is busy, or hasn't noticed a quorum loss yet. The wait ends after about half
-// of the client's timeout, which leaves the client time to try another member.
+// Makes a second attempt to catch up with the leader before authenticating. The first may have
+// failed only because the member is busy, or hasn't noticed a quorum loss yet. The wait ends after
+// about half of the client's timeout, which leaves the client time to try another member.
 void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest request,
                                     LoggedIn done) {
   auto decide = [this, call, request = std::move(request),
                  done = std::move(done)](const absl::Status& caught_up) mutable {
     if (caught_up.ok() || !parts_.context.MustCatchUp(request.name()))
       return VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
-    std::move(done)(absl::UnavailableError(
-        "this member cannot catch up with the leader, so its users may be outdated; log in at "
-        "another member"));
+    std::move(done)(
+        absl::UnavailableError("this member cannot catch up with the leader, so its user data may "
+                               "be stale; authenticate with another member"));
   };
   Call wait;
   const absl::Duration waited = parts_.options.election_timeout;
@@ -222,7 +222,7 @@ void AuthService::IssueToken(const Principal& principal, bool has_quorum, Logged
 template <Kind kKind, typename Request>
 void AuthService::ProposeUnchanged(const Call& call, Request request, Changed done) {
   if (kKind == Kind::AUTH_DISABLE && parts_.context.auth_required()) {
-    return std::move(done)(ManagedByFlag("users cannot be disabled"));
+    return std::move(done)(ManagedByFlag("authentication cannot be disabled"));
   }
   const auto [user, role] = UserAndRoleOf<kKind>(request);
   const absl::Status allowed = user_reconciler_.CheckChange(user, role);
@@ -243,8 +243,7 @@ void AuthService::UserAdd(const Call& call, pb::AuthUserAddRequest request, Chan
 void AuthService::ChangePassword(const Call& call, pb::AuthUserChangePasswordRequest request,
                                  Changed done) {
   if (request.name() == kRoot && parts_.context.auth_required()) {
-    return std::move(done)(
-        ManagedByFlag("change the password of root in that file, or its Secret"));
+    return std::move(done)(ManagedByFlag("change the root password in that file or its Secret"));
   }
   const absl::Status allowed = user_reconciler_.CheckChange(request.name(), "");
   if (!allowed.ok()) return std::move(done)(allowed);
@@ -318,7 +317,7 @@ void AuthService::MaintainTokens() {
   if (!command) return After(kTokenMaintenanceInterval, &AuthService::MaintainTokens);
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-      spdlog::info("the cluster has a new key for signing tokens");
+      spdlog::info("rotated the token signing key");
     }
     After(kTokenMaintenanceInterval, &AuthService::MaintainTokens);
   };
@@ -394,14 +393,14 @@ void AuthService::SyncRootPassword() {
 absl::Status AuthService::CheckRootPasswordFile() const {
   if (!root_file_differs_) return absl::OkStatus();
   return absl::FailedPreconditionError(
-      "--auth-root-password-file does not contain root's current password, so the password changes "
-      "if this member becomes the leader; give all members the same file");
+      "--auth-root-password-file does not contain the current root password, so the password will "
+      "change if this member becomes the leader; use the same file on all members");
 }
 
 void AuthService::SetRootPassword(auth::PasswordFile password, std::string replaced_hash) {
   const auto proposed = [this](const ProposalResult& result) {
     if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-      spdlog::info("users are enabled, and root has the password in {}",
+      spdlog::info("authentication is enabled, with the root password from {}",
                    parts_.options.auth.root_password_file);
     }
     After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);

@@ -91,7 +91,7 @@ absl::Status UserReconciler::CheckReady() const {
   const absl::Duration now = parts_.runtime.Uptime();
   const MutexLock lock(mutex_);
   if (now >= ready_at_) return absl::OkStatus();
-  return absl::UnavailableError("the users of --auth-users-file do not exist yet");
+  return absl::UnavailableError("the users in --auth-users-file do not exist yet");
 }
 
 std::vector<std::string> UserReconciler::Warnings() const {
@@ -102,16 +102,20 @@ std::vector<std::string> UserReconciler::Warnings() const {
   std::vector<std::string> warnings;
   const auto warn = [&warnings](std::string text) { warnings.push_back(std::move(text)); };
   if (any_declared && !state->enabled) {
-    warn("users are declared, but authentication is disabled, so every client has all rights");
+    warn("users are declared, but authentication is disabled, so every client has full access");
   }
   if (absl::IsNotFound(file->status())) {
     if (any_declared) warn("declared users exist, but this member has no --auth-users-file");
   } else if (!file->ok()) {
-    warn("--auth-users-file is invalid, and changes nothing; this member's log says why");
+    warn("--auth-users-file is invalid and is being ignored; see this member's log for details");
   } else if (!(*file)->password_error.ok()) {
-    warn("a password file of --auth-users-file is missing or invalid; this member's log names it");
+    warn(
+        "a password file listed in --auth-users-file is missing or invalid; see this member's log "
+        "for details");
   } else if (!IsEmpty(ChangesFor(*state, (*file)->declared))) {
-    warn("--auth-users-file is not in force yet; the leader and a quorum need the same file");
+    warn(
+        "--auth-users-file is not in effect yet; the leader and a quorum of voters must have the "
+        "same file");
   }
   const MutexLock lock(mutex_);
   if (!differing_.empty()) {
@@ -250,8 +254,8 @@ Task<> UserReconciler::Propose(const Users& state, const UserDeclaration& change
   Users after = state;
   CO_RETURN_IF_ERROR(DeclareUsers(after, changes));
   if (kv::Encode(after).size() > std::max(kUsersBytesMax, kv::Encode(state).size())) {
-    co_return FailedPrecondition("users and roles may take {} bytes together; delete some of them",
-                                 kUsersBytesMax);
+    co_return FailedPrecondition(
+        "users and roles are limited to {} bytes in total; delete some of them", kUsersBytesMax);
   }
   const ProposalResult result = co_await Await<ProposalResult>([&](auto done) {
     parts_.replica.Propose(EncodeCommand(kvd::internal::DECLARE_USERS, changes.SerializeAsString(),

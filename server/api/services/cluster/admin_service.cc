@@ -85,8 +85,8 @@ void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest
                                  Done<kvd::v1::ForgetClusterResponse> done) {
   if (!call.local) {
     return std::move(done)(
-        PermissionDenied("permission denied: this command only works on the machine where kvd "
-                         "runs, with an endpoint on 127.0.0.1"));
+        PermissionDenied("permission denied: run this command on the same host as kvd, with an "
+                         "endpoint on 127.0.0.1"));
   }
   if (request.cluster_id() == 0) {
     return std::move(done)(InvalidArgument("cluster_id is not provided"));

@@ -68,9 +68,10 @@ Permissions ServiceContext::PermissionsOf(const Principal& principal) const {
 
 absl::Status ServiceContext::CheckAuthReady() const {
   if (!auth_required() || store_.users()->enabled) return absl::OkStatus();
+  // Don't say "authentication is not enabled": clients take that to mean that they need no token.
   return absl::UnavailableError(
-      "users are not enabled yet on this member, as --auth-root-password-file demands; it needs a "
-      "leader for that; try again");
+      "this member is waiting for a leader to enable authentication, which "
+      "--auth-root-password-file requires; retry later");
 }
 
 void ServiceContext::CatchUp(Then then) const {
@@ -122,7 +123,7 @@ std::string ServiceContext::WithHeader(std::string response) const {
   if (response.size() >= 2 && response[0] == kHeaderTag) {
     header_bytes = 2 + static_cast<unsigned char>(response[1]);
     KV_CHECK(header_bytes < 2 + 128 && header_bytes <= response.size(),
-             "a reply of the machine has an invalid header");
+             "state machine reply has an invalid header");
     KV_CHECK(header.ParseFromArray(response.data() + 2, static_cast<int>(header_bytes - 2)));
   }
   FillHeader(&header);
@@ -213,7 +214,7 @@ absl::Status ServiceContext::CheckStateUsable() const {
   const bool repair_offered =
       replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
   if (!repair_offered && store_.IsTrusted()) return absl::OkStatus();
-  return absl::UnavailableError("the disk of this member is damaged");
+  return absl::UnavailableError("this member's data is corrupt");
 }
 
 void ServiceContext::Refresh() {

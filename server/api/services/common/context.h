@@ -37,7 +37,7 @@ class ServiceContext {
 
   // Rejects a call, as etcd does, if this member is a learner that may not serve it, the client's
   // API version is invalid, or the call requires a leader and there is none. Set `for_stream` if
-  // the call opens a client stream, or is the login before one; an election doesn't fail those.
+  // the call opens a client stream, or authenticates before one; an election doesn't fail those.
   absl::Status Admit(const Call& call, ServedBy served_by, bool for_stream) const;
 
   // Returns the principal's permissions in the applied state. Keys attached to leases are not

@@ -223,7 +223,7 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max) {
 absl::Status CheckKeyBytes(const PutRequest& request, size_t bytes_max) {
   if (request.key().size() <= bytes_max) return absl::OkStatus();
   return InvalidArgument(
-      "the key has {} bytes, but the limit is {}; nothing was changed; use a shorter key, or raise "
+      "the key is too long ({} bytes, limit {}); nothing was changed; use a shorter key, or raise "
       "--max-key-bytes on all members",
       request.key().size(), bytes_max);
 }

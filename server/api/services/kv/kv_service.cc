@@ -221,7 +221,7 @@ Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
   CO_RETURN_IF_ERROR(answer.status());
   kvd::v1::ClusterStatusResponse cluster;
   if (!cluster.ParseFromString(*answer))
-    co_return absl::InternalError("the members' status is malformed; nothing was changed");
+    co_return absl::InternalError("cannot parse the cluster status; nothing was changed");
   co_return CheckSpareMemory(cluster, bytes);
 }
 
@@ -438,8 +438,8 @@ void KvService::TxnWithTtls(const Call& call, Received<TxnRequest> request,
     return HandleTxn(call, std::move(request), /*ttl_puts=*/true, std::move(done));
   }
   std::move(done)(absl::FailedPreconditionError(
-      "TTLs need all members to run kvd 0.4.0 or later, so the request was not applied; finish the "
-      "upgrade, which \"kvctl status\" shows"));
+      "TTLs require kvd 0.4.0 or later on all members, so the request was not applied; finish the "
+      "upgrade (see \"kvctl status\")"));
 }
 
 void KvService::HandleTxn(const Call& call, Received<TxnRequest> request, bool ttl_puts,

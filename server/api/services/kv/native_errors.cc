@@ -17,7 +17,7 @@ struct NativeError {
   std::string_view text = {};  // If empty, the original message is kept.
 };
 
-constexpr std::string_view kWrongPassword = "the user name or the password is wrong";
+constexpr std::string_view kWrongPassword = "invalid user name or password";
 constexpr std::string_view kBadToken = "the token is invalid or has expired; authenticate again";
 
 constexpr auto kNativeErrors = std::to_array<NativeError>({

@@ -216,7 +216,7 @@ absl::Status NativeKvService::CheckServes(bool allow_stale) const {
 }
 
 absl::Status NativeKvService::CheckRead(int64_t revision, bool allow_stale) const {
-  if (revision < 0) return InvalidArgument("revision must not be negative; 0 means the newest");
+  if (revision < 0) return InvalidArgument("revision must not be negative; 0 means the latest");
   return CheckServes(allow_stale);
 }
 

@@ -442,8 +442,7 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
     }
     // Return Unknown, because an earlier iteration has already deleted some keys.
     co_return UnknownError(
-        "the revoke deleted a part of the lease's keys, and then failed: {}; revoke the lease "
-        "again",
+        "revoking the lease failed after deleting some of its keys: {}; revoke the lease again",
         Message(response.status()));
   }
 }

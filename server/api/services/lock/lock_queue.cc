@@ -53,7 +53,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_));
       if (parts_.context.HasTtlLease(request_.lease)) {
         co_return absl::FailedPreconditionError(
-            "the lease is shared by keys with a TTL and can't hold a lock; grant a lease instead");
+            "the lease is shared by keys with a TTL and cannot hold a lock; grant a lease instead");
       }
     }
     CO_ASSIGN_OR_RETURN(entry_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));

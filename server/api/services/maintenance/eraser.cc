@@ -76,7 +76,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
 
   absl::Status CheckState() const {
     if (parts_.replica.Status().core.repair)
-      return FailedPrecondition("this member's disk is damaged; try again after its repair");
+      return FailedPrecondition("this member's data is corrupt; retry after it is repaired");
     if (database_ == nullptr || database_ == parts_.backend.database()) return absl::OkStatus();
     return absl::AbortedError("a snapshot has replaced this member's state; try again");
   }

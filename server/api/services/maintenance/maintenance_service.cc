@@ -52,8 +52,8 @@ absl::Status CheckRoomToExport(DiskSpace disk, uint64_t backlog_bytes, uint64_t 
   // As in the SpaceGuard, log entries kept for lagging members (the backlog) count as free space.
   if (disk.total() == 0 || disk.free + 2 * backlog_bytes > needed) return absl::OkStatus();
   return ResourceExhausted(
-      "the member's disk has too little room to sort the keys for a backup in etcd's format; "
-      "enlarge the disk, or start the member with --snapshot-format=kvd");
+      "not enough disk space to sort the keys for a backup in etcd's format; expand the member's "
+      "disk, or start it with --snapshot-format=kvd");
 }
 
 OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::string& path,
@@ -62,7 +62,8 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
                                       std::string_view step, auto...) -> absl::Status {
     RETURN_IF_ERROR(check());
     if (parts.store.health() != raft::Health::kHealthy) {
-      return absl::DataLossError("this member's state is damaged; save a backup of another member");
+      return absl::DataLossError(
+          "this member's data is corrupt; take the backup from another member");
     }
     if (step != kSortingStep || !measure) return absl::OkStatus();
     return CheckRoomToExport(measure().value_or(DiskSpace()), parts.replica.backlog_bytes(),

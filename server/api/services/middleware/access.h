@@ -131,7 +131,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"Admin/NodeStatus", Need::kAuthenticated, {}, ServedBy::kProcess},
     {"Admin/RecoveryFacts", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
-    {"Admin/ForgetCluster", Need::kRoot, "give up cluster {cluster_id}", ServedBy::kProcess},
+    {"Admin/ForgetCluster", Need::kRoot, "forget cluster {cluster_id}", ServedBy::kProcess},
     {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ClusterStatus", Need::kAuthenticated, {}, ServedBy::kMembers},
     {"Admin/Activity", Need::kObserver, {}, ServedBy::kMembers},

@@ -24,7 +24,7 @@ constexpr int kAuditListMax = 4;
 
 std::string ClientAndMethod(const ClientName& client, const Method& method) {
   std::string user = "user " + QuoteForLog(client.user);
-  if (client.user.empty()) user = "a client without a valid login";
+  if (client.user.empty()) user = "an unauthenticated client";
   return fmt::format("{} from {} called {}", user, client.address, method.full_name());
 }
 
@@ -159,15 +159,15 @@ void AuditLog::Rejected(const Call& call, const Method& method, const absl::Stat
   WriteRejection(call.client(), method.full_name(), status);
   if ((method.need() != Need::kRoot && method.purpose().empty()) || !RateAllows(failed_calls_))
     return;
-  spdlog::warn("audit: {}: refused: {}", ClientAndMethod(call.client(), method), Message(status));
+  spdlog::warn("audit: {}: rejected: {}", ClientAndMethod(call.client(), method), Message(status));
 }
 
 void AuditLog::LoginFailed(const Call& call, std::string_view user, std::string_view reason) {
   WriteRejection({call.address, call.port, user}, "Auth/Authenticate",
                  absl::UnauthenticatedError(std::string(reason)));
   if (!RateAllows(failed_logins_)) return;
-  spdlog::warn("audit: the login of user {} from {} failed: {}", QuoteForLog(user), call.address,
-               reason);
+  spdlog::warn("audit: authentication failed for user {} from {}: {}", QuoteForLog(user),
+               call.address, reason);
 }
 
 void AuditLog::Declared(const std::string& action, const absl::Status& status) {
@@ -188,8 +188,8 @@ absl::Status AuditLog::CheckNoLinesLost() const {
   const MutexLock lock(mutex_);
   if (runtime_->Uptime() > lost_at_ + absl::Minutes(10)) return absl::OkStatus();
   return DataLoss(
-      "the audit log has lost lines ({} since the start); check the space and the speed of the "
-      "disk of --audit-log",
+      "the audit log has lost lines ({} since startup); check whether the --audit-log disk is full "
+      "or slow",
       lost_lines_);
 }
 
@@ -212,8 +212,8 @@ void AuditLog::ReportDropped() {
       limit->next_report = now + kDroppedReportInterval;
       dropped = std::exchange(limit->dropped, 0);
     }
-    spdlog::warn("audit: further {} that were not logged because of the rate limit: {}",
-                 limit->events, dropped);
+    spdlog::warn("audit: {} more {} were not logged because of the rate limit", dropped,
+                 limit->events);
   }
   {
     const MutexLock lock(mutex_);

@@ -88,9 +88,9 @@ class AuditLog {
   std::vector<KeyRange> read_ranges_;  // Constant after construction.
 
   mutable Mutex mutex_;  // Guards the fields below.
-  Limit failed_logins_{.events = "failed logins"};
+  Limit failed_logins_{.events = "failed login attempts"};
   Limit failed_calls_{.events = "failed calls"};
-  Limit rejections_{.events = "refusals for --audit-log",
+  Limit rejections_{.events = "rejections for --audit-log",
                     .rate = {.interval = absl::Milliseconds(10), .burst = 1000}};
   uint64_t lost_lines_ = 0;                             // The total that was last reported.
   absl::Duration lost_at_ = -absl::InfiniteDuration();  // When `lost_lines_` was last reported.

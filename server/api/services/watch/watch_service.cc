@@ -274,7 +274,8 @@ class WatchService::Stream final : public Sender {
     // token. End the stream with UNAVAILABLE, so that the client authenticates and resumes its
     // watches; canceling them would be final.
     if (principal_.anonymous() && absl::IsPermissionDenied(status)) {
-      return End(absl::UnavailableError("authentication was enabled; log in, and watch again"));
+      return End(
+          absl::UnavailableError("authentication was enabled; authenticate and restart the watch"));
     }
     Send(Cancellation(id, TextForClients(status)), /*revision=*/0);
   }

@@ -103,9 +103,9 @@ TEST_CASE("before the member serves, /livez succeeds, /startupz and /readyz fail
   CHECK(Ask(admin.port(), "/startupz").code == 503);
   const Answer ready = Ask(admin.port(), "/readyz");
   CHECK(ready.code == 503);
-  CHECK(ready.body == "[-]started failed: the member has not started to serve\n\n");
+  CHECK(ready.body == "[-]started failed: the member is not serving yet\n\n");
   CHECK(Ask(admin.port(), "/health").body ==
-        "{\"health\":\"false\",\"reason\":\"the member has not started to serve\"}\n");
+        "{\"health\":\"false\",\"reason\":\"the member is not serving yet\"}\n");
   admin.server->SetStarted();
   CHECK(Ask(admin.port(), "/startupz").code == 200);
 }

@@ -75,6 +75,7 @@ class ServiceSet {
   ActivityRecorder& activity_ = *parts_.activity;
   WaitingCalls waiting_;
   ServiceContext context_;
+  const CommonParts common_{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store};
   WatchHub hub_;
   AutoCompactor compactor_;             // Only the services loop uses it.
   std::shared_ptr<const Users> users_;  // The users that SyncWithReplica saw last.
@@ -90,29 +91,22 @@ class ServiceSet {
   RequestTracer tracer_{
       {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},
       options_.slow_request};
-  Authenticator authenticator_{
-      {options_, context_, *parts_.store, parts_.sources, tokens_, audit_}};
-  AuthService auth_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
-                     parts_.sources, tokens_, audit_, parts_.network}};
-  KvService kv_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
-                 *parts_.backend, *parts_.metrics, reads_, space_, quota_reporter_, waiting_,
-                 parts_.admin.monitor}};
-  QuotaService quotas_{{options_, context_, *parts_.store, reads_, quota_reporter_}};
-  BrowseService browse_{{*parts_.runtime, *parts_.store, *parts_.leases, reads_}};
+  Authenticator authenticator_{{common_, parts_.sources, tokens_, audit_}};
+  AuthService auth_{{common_, parts_.sources, tokens_, audit_, parts_.network}};
+  KvService kv_{{common_, *parts_.backend, *parts_.metrics, reads_, space_, quota_reporter_,
+                 waiting_, parts_.admin.monitor}};
+  QuotaService quotas_{{common_, reads_, quota_reporter_}};
+  BrowseService browse_{{common_, *parts_.leases, reads_}};
   AdminService admin_{parts_.admin};
-  LeaseService lease_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
-                       *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
-  MaintenanceService maintenance_{{options_, context_, *parts_.runtime, *parts_.replica,
-                                   *parts_.store, *parts_.backend, reads_, space_}};
-  Eraser eraser_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store,
-                  *parts_.backend, parts_.journal_keeps}};
-  ClusterService cluster_{{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store}};
-  WatchService watch_{
-      {options_, context_, *parts_.runtime, activity_, waiting_, hub_, authenticator_, audit_}};
-  NativeKvService native_kv_{
-      {options_, context_, *parts_.replica, *parts_.store, kv_, lease_, watch_, auth_}};
+  LeaseService lease_{
+      {common_, *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
+  MaintenanceService maintenance_{{common_, *parts_.backend, reads_, space_}};
+  Eraser eraser_{{common_, *parts_.backend, parts_.journal_keeps}};
+  ClusterService cluster_{common_};
+  WatchService watch_{{common_, activity_, waiting_, hub_, authenticator_, audit_}};
+  NativeKvService native_kv_{{common_, kv_, lease_, watch_, auth_}};
   InProcessClient inner_{&kv_, &lease_};
-  const LockParts lock_parts_{context_, waiting_, inner_, hub_};
+  const LockParts lock_parts_{common_, waiting_, inner_, hub_};
   LockService lock_{lock_parts_};
   ElectionService election_{lock_parts_};
   HealthService health_;

@@ -27,12 +27,7 @@ class RpcService;
 
 class AuthService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
+  struct Parts : CommonParts {
     const auth::Sources& sources;
     auth::TokenProvider& tokens;
     AuditLog& audit;
@@ -97,8 +92,8 @@ class AuthService {
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
   auth::PasswordHasher passwords_;
-  UserReconciler user_reconciler_{{parts_.options, parts_.runtime, parts_.replica, parts_.store,
-                                   parts_.network, parts_.sources, passwords_, parts_.audit}};
+  UserReconciler user_reconciler_{
+      {parts_, parts_.network, parts_.sources, passwords_, parts_.audit}};
 };
 
 }  // namespace kv::api

@@ -17,18 +17,14 @@
 #include "base/runtime/task.h"
 #include "server/api/auth/passwords.h"
 #include "server/api/auth/users_file.h"
-#include "server/api/services/services.h"
+#include "server/api/services/common/context.h"
 
 namespace kv::api {
 
 class UserReconciler {
  public:
-  struct Parts {  // All must outlive this object.
-    const Options& options;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
-    Network* network;  // May be null without --auth-users-file.
+  struct Parts : CommonParts {  // All must outlive this object.
+    Network* network;           // May be null without --auth-users-file.
     const auth::Sources& sources;
     auth::PasswordHasher& passwords;
     AuditLog& audit;

@@ -10,14 +10,7 @@ namespace kv::api {
 
 class ClusterService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
-  };
-  explicit ClusterService(const Parts& parts) : parts_(parts) {}
+  explicit ClusterService(const CommonParts& parts) : parts_(parts) {}
 
   Task<etcdserverpb::MemberListResponse> MemberList(const Call& call,
                                                     etcdserverpb::MemberListRequest request);
@@ -34,7 +27,7 @@ class ClusterService {
   using Plan = std::function<absl::StatusOr<raft::MemberChange>(const raft::Members&)>;
   Task<raft::Members> Change(Call call, Plan plan);
 
-  const Parts parts_;
+  const CommonParts parts_;
 };
 
 }  // namespace kv::api

@@ -6,7 +6,6 @@
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_store.h"
-#include "server/kv/ttl_leases.h"
 #include "server/replica/forward.h"
 
 namespace kv::api {
@@ -52,14 +51,6 @@ absl::Status ServiceContext::Admit(const Call& call, ServedBy served_by, bool fo
     return ToStatus(Error::kNoLeader);
   }
   return absl::OkStatus();
-}
-
-bool ServiceContext::LeaseHasEnded(int64_t lease) const {
-  return store_.mvcc()->FindLease(lease).value_or(Lease()).ended();
-}
-
-bool ServiceContext::HasTtlLease(int64_t id) const {
-  return IsTtlLease(store_.mvcc()->FindLease(id).value_or(Lease()));
 }
 
 Permissions ServiceContext::PermissionsOf(const Principal& principal) const {

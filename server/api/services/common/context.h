@@ -43,10 +43,6 @@ class ServiceContext {
   // Returns the principal's permissions in the applied state. Keys attached to leases are not
   // checked; use KvStore::PermissionsWithLeases for that.
   Permissions PermissionsOf(const Principal& principal) const;
-  // Whether the lease has expired or was revoked, but still has keys that must be deleted.
-  bool LeaseHasEnded(int64_t lease) const;
-  // Whether the applied state has a lease `id` that keys with a TTL share (kv/ttl_leases.h).
-  bool HasTtlLease(int64_t id) const;
   bool auth_required() const { return !options_.auth.root_password_file.empty(); }
   // Returns Unavailable if --auth-root-password-file is set but authentication is not enabled yet.
   absl::Status CheckAuthReady() const;
@@ -154,6 +150,15 @@ class ServiceContext {
   std::atomic<bool> had_quotas_ = false;  // Whether any quota existed at the last Refresh.
   std::atomic<bool> stopping_ = false;
   std::atomic<bool> was_learner_ = false;  // The value of learner() at the last Refresh.
+};
+
+// The dependencies that all services have. Each service's Parts adds those that are its own.
+struct CommonParts {
+  const Options& options;
+  ServiceContext& context;
+  Runtime& runtime;
+  Replica& replica;
+  const KvStore& store;
 };
 
 }  // namespace kv::api

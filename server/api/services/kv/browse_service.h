@@ -6,7 +6,7 @@
 #include "base/runtime/task.h"
 #include "proto/kvd/v1/browse.pb.h"
 #include "server/api/limits/read_scheduler.h"
-#include "server/api/services/services.h"
+#include "server/api/services/common/context.h"
 
 namespace kv::api {
 
@@ -14,9 +14,7 @@ class RpcService;
 
 class BrowseService {
  public:
-  struct Parts {
-    Runtime& runtime;
-    const KvStore& store;
+  struct Parts : CommonParts {
     LeaseManager& leases;
     ReadScheduler& reads;
   };

@@ -18,12 +18,7 @@ namespace kv::api {
 
 class KvService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
+  struct Parts : CommonParts {
     KvBackend& backend;
     Metrics& metrics;
     ReadScheduler& reads;

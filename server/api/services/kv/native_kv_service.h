@@ -15,11 +15,7 @@ namespace kv::api {
 
 class NativeKvService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    const Replica& replica;
-    const KvStore& store;
+  struct Parts : CommonParts {
     KvService& kv;
     LeaseService& lease;
     WatchService& watch;

@@ -10,10 +10,7 @@ namespace kv::api {
 
 class QuotaService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    const KvStore& store;
+  struct Parts : CommonParts {
     ReadScheduler& reads;
     QuotaReporter& guard;
   };

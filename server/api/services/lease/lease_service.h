@@ -21,12 +21,7 @@ class Authenticator;
 
 class LeaseService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
+  struct Parts : CommonParts {
     LeaseManager& leases;
     ReadScheduler& reads;
     SpaceGuard& space;

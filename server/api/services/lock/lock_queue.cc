@@ -8,6 +8,7 @@
 
 #include "base/mutex.h"
 #include "server/api/services/lock/key_watch.h"
+#include "server/kv/kv_store.h"
 #include "server/kv/ttl_leases.h"
 #include "server/net/http/client_memory.h"
 
@@ -51,7 +52,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       // Reject a lease that is shared by keys with a TTL. The lease identifies the lock's holder,
       // so all clients that share it would hold the lock at once.
       CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call_));
-      if (parts_.context.HasTtlLease(request_.lease)) {
+      if (IsTtlLease(LeaseOf(request_.lease))) {
         co_return absl::FailedPreconditionError(
             "the lease is shared by keys with a TTL and cannot hold a lock; grant a lease instead");
       }
@@ -85,7 +86,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   void Respond(absl::StatusOr<QueueEntry> entry) {
     // Fail if the lease has ended. The client's key can outlive it briefly, because a lease with
     // very many keys is deleted in several steps.
-    if (entry.ok() && parts_.context.LeaseHasEnded(entry->lease)) return End(KeyLostError());
+    if (entry.ok() && LeaseOf(entry->lease).ended()) return End(KeyLostError());
     Finish(std::move(entry), OwnKey::kKeep);
   }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
@@ -193,6 +194,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     return response.responses(1).response_range().kvs(0).create_revision() == entry_.revision;
   }
 
+  Lease LeaseOf(int64_t id) const { return parts_.store.mvcc()->FindLease(id).value_or(Lease()); }
   bool is_lock() const { return request_.kind == QueueRequest::Kind::kLock; }
   absl::Status KeyLostError() const {
     return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");

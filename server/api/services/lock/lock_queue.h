@@ -37,8 +37,7 @@ struct QueueEntry {
 };
 
 // The dependencies of locks and elections. They must outlive every call.
-struct LockParts {
-  ServiceContext& context;
+struct LockParts : CommonParts {
   WaitingCalls& waiting;
   InProcessClient& inner;
   WatchHub& hub;

@@ -16,12 +16,7 @@ namespace kv::api {
 
 class Eraser {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
+  struct Parts : CommonParts {
     KvBackend& backend;
     // Whether the continuous backup still holds an entry at or below this index. May be empty.
     std::function<bool(Index)> journal_keeps;

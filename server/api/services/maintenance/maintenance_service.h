@@ -12,12 +12,7 @@ namespace kv::api {
 
 class MaintenanceService {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
-    Replica& replica;
-    const KvStore& store;
+  struct Parts : CommonParts {
     KvBackend& backend;
     ReadScheduler& reads;
     SpaceGuard& space;

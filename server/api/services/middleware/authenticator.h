@@ -23,10 +23,7 @@ void OnLoggedIn(const Call& call, const std::string& user);
 
 class Authenticator {
  public:
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    const KvStore& store;
+  struct Parts : CommonParts {
     const auth::Sources& sources;
     auth::TokenProvider& tokens;
     AuditLog& audit;

@@ -32,10 +32,7 @@ class WatchService {
   // An encoded WatchResponse of etcd's API or of kvd.v1.
   using Response = PartlyShared<google::protobuf::Message>;
 
-  struct Parts {
-    const Options& options;
-    ServiceContext& context;
-    Runtime& runtime;
+  struct Parts : CommonParts {
     ActivityRecorder& activity;
     WaitingCalls& waiting;
     WatchHub& hub;

@@ -94,10 +94,10 @@ class ServiceSet {
   Authenticator authenticator_{{common_, parts_.sources, tokens_, audit_}};
   AuthService auth_{{common_, parts_.sources, tokens_, audit_, parts_.network}};
   KvService kv_{{common_, *parts_.backend, *parts_.metrics, reads_, space_, quota_reporter_,
-                 waiting_, parts_.admin.monitor}};
+                 waiting_, parts_.monitor}};
   QuotaService quotas_{{common_, reads_, quota_reporter_}};
   BrowseService browse_{{common_, *parts_.leases, reads_}};
-  AdminService admin_{parts_.admin};
+  AdminService admin_{parts_.admin, parts_.monitor, &context_};
   LeaseService lease_{
       {common_, *parts_.leases, reads_, space_, activity_, waiting_, authenticator_}};
   MaintenanceService maintenance_{{common_, *parts_.backend, reads_, space_}};

@@ -75,7 +75,7 @@ class Services::Running {
  public:
   Running(const Options& options, const Parts& parts)
       : options_(options),
-        parts_(WithHandlers(parts)),
+        parts_(WithMemoryHandler(parts)),
         memory_guard_(parts.backend),
         goaway_(options.election_timeout),
         services_(options, parts_,
@@ -117,15 +117,8 @@ class Services::Running {
  private:
   friend class Services;
 
-  Parts WithHandlers(Parts parts) {
+  Parts WithMemoryHandler(Parts parts) {
     parts.admin.memory = [this] { return ReadMemory(); };
-    parts.admin.check_observer = [this](const Principal& principal, ServiceContext::Then then) {
-      context_.CheckObserver(principal, std::move(then));
-    };
-    parts.admin.is_root = [this](const Principal& principal) {
-      return context_.PermissionsOf(principal).unlimited();
-    };
-    parts.admin.monitor = parts.monitor;
     return parts;
   }
 

@@ -51,7 +51,7 @@ void AdminService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
   rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
   if (handlers_.debug_info) rpcs.AddUnary("Admin/DebugInfo", this, &AdminService::DebugInfo);
-  if (handlers_.monitor == nullptr) return;
+  if (monitor_ == nullptr) return;
   rpcs.AddUnary("Admin/ClusterStatus", this, &AdminService::ClusterStatus);
   rpcs.AddUnary("Admin/Activity", this, &AdminService::ClusterActivity);
 }
@@ -104,10 +104,10 @@ void AdminService::ClusterStatus(const Call& call, const kvd::v1::ClusterStatusR
   auto survey = [this, done = std::move(done)](const absl::Status& may_observe) mutable {
     // Any caller gets the status, but only root and observers get the version that names clients.
     using enum ClusterMonitor::Encoding;
-    handlers_.monitor->ClusterStatus(may_observe.ok() ? kWithClients : kProtobuf,
-                                     AsEncoded(std::move(done)));
+    monitor_->ClusterStatus(may_observe.ok() ? kWithClients : kProtobuf,
+                            AsEncoded(std::move(done)));
   };
-  handlers_.check_observer(call.principal, std::move(survey));
+  context_->CheckObserver(call.principal, std::move(survey));
 }
 
 void AdminService::ClusterActivity(const Call& call, const kvd::v1::ActivityRequest&,
@@ -116,12 +116,12 @@ void AdminService::ClusterActivity(const Call& call, const kvd::v1::ActivityRequ
                  done = std::move(done)](const absl::Status& may_observe) mutable {
     if (!may_observe.ok()) return std::move(done)(may_observe);
     Done<std::string> respond = AsEncoded(std::move(done));
-    if (!handlers_.is_root(principal)) {
+    if (!context_->PermissionsOf(principal).unlimited()) {
       respond = Mapped<std::string>(std::move(respond), WithoutLeaseIds);
     }
-    handlers_.monitor->ClusterActivity(std::move(respond));
+    monitor_->ClusterActivity(std::move(respond));
   };
-  handlers_.check_observer(call.principal, std::move(survey));
+  context_->CheckObserver(call.principal, std::move(survey));
 }
 
 }  // namespace kv::api

@@ -12,6 +12,7 @@ namespace kv::api {
 
 class ClusterMonitor;
 class RpcService;
+class ServiceContext;
 
 // Each handler may be called from any thread, does not block, and calls its `Done` once.
 struct AdminHandlers {
@@ -22,17 +23,14 @@ struct AdminHandlers {
   // Optional. Adds backup state, certificates and warnings to a member's status.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
-  // The next two handlers are required if `monitor` is set. See ServiceContext::CheckObserver.
-  std::function<void(const Principal&, absl::AnyInvocable<void(absl::Status) &&>)> check_observer =
-      {};
-  std::function<bool(const Principal&)> is_root = {};
-  // If null, the cluster-wide methods are not registered.
-  ClusterMonitor* monitor = nullptr;
 };
 
 class AdminService {
  public:
-  explicit AdminService(AdminHandlers handlers) : handlers_(std::move(handlers)) {}
+  // The cluster-wide methods are registered only if there is a `monitor`. They also need `context`.
+  explicit AdminService(AdminHandlers handlers, ClusterMonitor* monitor = nullptr,
+                        const ServiceContext* context = nullptr)
+      : handlers_(std::move(handlers)), monitor_(monitor), context_(context) {}
 
   // Registers the methods. The service must outlive them.
   void AddTo(RpcService& rpcs);
@@ -54,6 +52,8 @@ class AdminService {
 
  private:
   const AdminHandlers handlers_;
+  ClusterMonitor* const monitor_;
+  const ServiceContext* const context_;
 };
 
 }  // namespace kv::api

@@ -25,8 +25,11 @@
 #include "base/status.h"
 #include "base/version.h"
 #include "proto/etcd/errors.h"
+#include "proto/etcd/rpc.pb.h"
 #include "proto/quota_share.h"
 #include "server/kv/errors.h"
+#include "server/kv/kv_store.h"
+#include "server/replica/forward.h"
 
 namespace kv::api {
 namespace {
@@ -175,12 +178,17 @@ void AddVersions(MetricsPage& page) {
 
 void AddGauges(const Gauges& g, MetricsPage& page) {
   const raft::CoreStatus& core = g.replica.core;
-  page.AddGauge("etcd_server_has_leader", "1 if a leader is known.", core.leader != 0 ? 1 : 0);
+  const raft::Members members = g.store.members();
+  const AppliedState state = g.store.applied_state();
+  // Report at least 1, because etcd's dashboards and alerts divide by the size.
+  const uint64_t db_bytes = std::max<uint64_t>(g.store.data_bytes(), 1);
+  page.AddGauge("etcd_server_has_leader", "1 if a leader is known.", core.leader != 0);
   page.AddGauge("etcd_server_is_leader", "1 if this member is the leader.",
-                core.leader != 0 && core.leader == g.member_id ? 1 : 0);
-  page.AddGauge("etcd_server_is_learner", "1 if this member is a learner.", g.learner ? 1 : 0);
+                core.leader != 0 && core.leader == g.member_id);
+  page.AddGauge("etcd_server_is_learner", "1 if this member is a learner.",
+                members.IsLearner(g.member_id));
   page.AddGauge("kvd_member_is_standby", "1 if this member is a learner that serves clients.",
-                g.standby ? 1 : 0);
+                IsStandby(members, g.member_id));
   page.AddGauge("etcd_server_id", "The member ID, as a label.", 1,
                 {{"server_id", Hex(g.member_id)}});
   page.AddGauge("etcd_server_proposals_committed_total", "Index of the last committed entry.",
@@ -191,17 +199,18 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
                 g.replica.proposals_pending);
   page.AddGauge("etcd_server_quota_backend_bytes",
                 "Maximum size of the data: the quota or what the disk allows, whichever is less.",
-                g.db_bytes_max);
+                g.space.limit());
   page.AddGauge("etcd_mvcc_db_total_size_in_bytes", "Size of the data, including old revisions.",
-                g.db_bytes);
+                db_bytes);
   page.AddGauge("etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Same as the total size, because kvd needs no defragmentation.", g.db_bytes);
+                "Same as the total size, because kvd needs no defragmentation.", db_bytes);
   page.AddGauge("kvd_storage_state_file_bytes",
-                "Size of the data files, including space not yet reclaimed.", g.db_file_bytes);
+                "Size of the data files, including space not yet reclaimed.",
+                g.store.mvcc()->SizeOnDisk());
   page.AddGauge("etcd_debugging_mvcc_current_revision", "Current revision of the store.",
-                g.revision);
+                state.revision);
   page.AddGauge("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction.",
-                g.compact_revision);
+                state.compacted);
   page.AddGauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", g.watch.streams);
   page.AddGauge("etcd_debugging_mvcc_watcher_total", "Open watches.", g.watch.watchers);
   page.AddGauge("etcd_debugging_mvcc_slow_watcher_total",
@@ -215,11 +224,10 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("kvd_raft_durable_index", "Index of the last entry synced to this member's disk.",
                 g.replica.stable_index);
   page.AddGauge("kvd_raft_log_bytes", "Size of the log kept in memory.", g.replica.log_bytes);
-  for (const auto& [use, bytes] :
-       {std::pair{"log", g.replica.log_bytes + g.replica.log_buffer_bytes},
-        {"write_buffers", g.db_memory.write_buffers},
-        {"caches", g.db_memory.caches},
-        {"clients", g.client_bytes}}) {
+  for (const auto& [use, bytes] : {std::pair{"log", g.memory.log()},
+                                   {"write_buffers", g.memory.write_buffers()},
+                                   {"caches", g.memory.caches()},
+                                   {"clients", g.memory.clients()}}) {
     page.AddGauge("kvd_memory_bytes", "Memory usage by purpose.", bytes, {{"use", use}});
   }
   page.AddGauge("kvd_inflight_bytes", "Bytes of proposals in progress.", g.replica.inflight_bytes);
@@ -228,22 +236,25 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
 }
 
 void AddStorage(const Gauges& g, MetricsPage& page) {
-  page.AddGauge("etcd_debugging_mvcc_keys_total", "Keys in the store.", g.keys);
-  page.AddGauge("kvd_leases", "Leases in the store.", g.leases);
+  page.AddGauge("etcd_debugging_mvcc_keys_total", "Keys in the store.",
+                g.store.applied_state().keys);
+  page.AddGauge("kvd_leases", "Leases in the store.", g.store.mvcc()->lease_count());
   page.AddGauge("kvd_raft_log_entries", "Entries in the log.", g.replica.log_entries);
   page.AddGauge("kvd_storage_compaction_debt_bytes", "Bytes pending RocksDB compaction.",
-                g.compaction_debt_bytes);
+                g.store.mvcc()->CompactionDebt());
   page.AddCounter("kvd_audit_lines_lost_total", "Lines that could not be written to --audit-log.",
                   g.audit_lines_lost);
-  page.AddGauge("kvd_disk_used_bytes", "Size of all files in the data directory.", g.disk.used);
+  page.AddGauge("kvd_disk_used_bytes", "Size of all files in the data directory.",
+                g.space.disk().used);
   page.AddGauge("kvd_disk_free_bytes", "Free space on the disk of the data directory.",
-                g.disk.free);
+                g.space.disk().free);
   page.AddGauge("kvd_disk_limit_exceeded",
                 "1 while this member rejects writes because too few voters have disk space.",
-                g.disk_limit_exceeded);
-  for (const auto& [type, raised] :
-       {std::pair{"NOSPACE", g.no_space_alarm}, {"CORRUPT", g.corrupt_alarm}}) {
-    page.AddGauge("kvd_alarm", "1 if any member has raised the alarm.", raised, {{"type", type}});
+                g.space.IsAtDiskLimit());
+  for (const etcdserverpb::AlarmType type : {etcdserverpb::NOSPACE, etcdserverpb::CORRUPT}) {
+    page.AddGauge("kvd_alarm", "1 if any member has raised the alarm.",
+                  HasAlarm(*g.store.maintenance(), type),
+                  {{"type", etcdserverpb::AlarmType_Name(type)}});
   }
 }
 

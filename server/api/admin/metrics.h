@@ -13,17 +13,15 @@
 #include <string_view>
 #include <vector>
 
-#include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "base/entry.h"
 #include "proto/kvd/v1/admin.pb.h"
+#include "server/api/limits/space_guard.h"
 #include "server/api/rpc/call.h"
 #include "server/kv/lease_manager.h"
 #include "server/kv/watch/watch_hub.h"
 #include "server/net/http/server.h"
 #include "server/replica/replica.h"
-#include "storage/db/database.h"
-#include "storage/disk/disk_space.h"
 
 namespace kv::api {
 
@@ -32,27 +30,14 @@ struct QuotaReport {
   bool public_prefixes = false;  // Whether unauthenticated clients may see the prefixes.
 };
 
-// The state of a member at the time of a scrape.
+// The state of a member at the time of a scrape. The references are valid during the scrape.
 struct Gauges {
+  const KvStore& store;
+  const SpaceGuard& space;
   ReplicaStatus replica;
   uint64_t member_id = 0;
-  bool learner = false;
-  bool standby = false;
-  uint64_t db_bytes = 0;       // The size of the data.
-  uint64_t db_file_bytes = 0;  // The size of the files that hold the data.
-  DatabaseMemory db_memory;
-  uint64_t client_bytes = 0;  // Memory held for client requests and responses.
-  int64_t db_bytes_max = 0;   // The data size limit, or 0 if there is none.
-  int64_t revision = 0;
-  int64_t compact_revision = 0;
+  kvd::v1::Memory memory;
   WatchHub::Counts watch;
-  int64_t keys = 0;
-  size_t leases = 0;
-  uint64_t compaction_debt_bytes = 0;
-  DiskSpace disk = {};
-  bool disk_limit_exceeded = false;
-  bool no_space_alarm = false;
-  bool corrupt_alarm = false;
   uint64_t audit_lines_lost = 0;
   kvd::v1::ContinuousBackup backup = {};  // Empty if the backup is off.
   absl::Duration slow_tolerance = {};     // --slow-member-tolerance

@@ -14,7 +14,6 @@
 #include "server/api/rpc/json_gateway.h"
 #include "server/api/services/service_set.h"
 #include "server/net/tls/credentials.h"
-#include "server/replica/forward.h"
 
 namespace kv::api {
 namespace {
@@ -197,30 +196,14 @@ class Services::Running {
   }
 
   Gauges ReadGauges() {
-    const AppliedState state = parts_.store->applied_state();
-    const std::shared_ptr<const MaintenanceState> maintenance = parts_.store->maintenance();
     kvd::v1::MemberStatus described;
     if (parts_.admin.describe) parts_.admin.describe(described);
-    return {.replica = parts_.replica->Status(),
+    return {.store = *parts_.store,
+            .space = services_.space(),
+            .replica = parts_.replica->Status(),
             .member_id = parts_.replica->id(),
-            .learner = parts_.store->members().IsLearner(parts_.replica->id()),
-            .standby = IsStandby(parts_.store->members(), parts_.replica->id()),
-            // Report at least 1, because etcd's dashboards and alerts divide by db_bytes.
-            .db_bytes = std::max<uint64_t>(parts_.store->data_bytes(), 1),
-            .db_file_bytes = parts_.store->mvcc()->SizeOnDisk(),
-            .db_memory = parts_.store->mvcc()->Memory(),
-            .client_bytes = server_.client_bytes(),
-            .db_bytes_max = services_.space().limit(),
-            .revision = state.revision,
-            .compact_revision = state.compacted,
+            .memory = ReadMemory(),
             .watch = services_.hub().counts(),
-            .keys = state.keys,
-            .leases = parts_.store->mvcc()->lease_count(),
-            .compaction_debt_bytes = parts_.store->mvcc()->CompactionDebt(),
-            .disk = services_.space().disk(),
-            .disk_limit_exceeded = services_.space().IsAtDiskLimit(),
-            .no_space_alarm = HasAlarm(*maintenance, etcdserverpb::NOSPACE),
-            .corrupt_alarm = HasAlarm(*maintenance, etcdserverpb::CORRUPT),
             .audit_lines_lost = options_.audit.lost_lines(),
             .backup = described.backup(),
             .slow_tolerance = options_.slow_tolerance,

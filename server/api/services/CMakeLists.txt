@@ -1,7 +1,7 @@
 # The services that clients call.
 kv_module(api_services
   SRCS services.cc common/context.cc common/in_process_client.cc common/validate.cc common/waiting_calls.cc
-       kv/kv_service.cc kv/name_search.cc kv/native_kv_service.cc lease/lease_service.cc lock/election_service.cc
+       kv/kv_service.cc kv/native_kv_service.cc lease/lease_service.cc lock/election_service.cc
        lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc middleware/audit_log.cc middleware/authenticator.cc
        middleware/new_voter.cc middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc
        watch/watch_service.cc

@@ -3,16 +3,18 @@
 #include <spdlog/spdlog.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cmath>
+#include <fstream>
 #include <utility>
 
 #include "base/status.h"
 #include "proto/internal/parse.h"
 #include "server/api/limits/goaway_timer.h"
-#include "server/api/limits/memory_guard.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/rpc/json_gateway.h"
 #include "server/api/services/service_set.h"
+#include "server/kv/kv_backend.h"
 #include "server/net/tls/credentials.h"
 
 namespace kv::api {
@@ -67,6 +69,47 @@ void KeepEtcdChecks(Probes::Set& set) {
            probe.name != "non_learner" && probe.name != "data_corruption";
   });
 }
+
+// Shrinks the caches of a member while its host is short of memory.
+//
+// The caches shrink when MemAvailable falls below 5% of MemTotal, and grow again above 10%. A
+// container's memory limit is ignored here, because the caches are sized for it at startup.
+class MemoryGuard {
+ public:
+  explicit MemoryGuard(KvBackend* backend) : backend_(backend) {}
+
+  // Reads /proc/meminfo, and sets the size of the caches. Call it about once a second.
+  void Measure() {
+    uint64_t total = 0;  // Both numbers are in KiB.
+    uint64_t available = 0;
+    std::ifstream file("/proc/meminfo");
+    for (std::string word; file >> word && word != "MemAvailable:";) {
+      if (word == "MemTotal:") file >> total;
+    }
+    if (!(file >> available)) return;
+    available_bytes_ = available << 10;
+    if (size_ == CacheSize::kFull && available < total / 20) {
+      spdlog::warn(
+          "the host is low on memory ({} of {} MiB available); shrinking the caches to 25%, which "
+          "may slow down reads",
+          available >> 10, total >> 10);
+      size_ = CacheSize::kQuarter;
+    } else if (size_ == CacheSize::kQuarter && available > total / 10) {
+      spdlog::info(
+          "the host is no longer low on memory ({} MiB available); restoring the cache size",
+          available >> 10);
+      size_ = CacheSize::kFull;
+    }
+    backend_->SetCacheSize(size_);
+  }
+  // MemAvailable at the last Measure, or 0 if it is unknown. Thread-safe.
+  uint64_t available_bytes() const { return available_bytes_; }
+
+ private:
+  KvBackend* const backend_;
+  CacheSize size_ = CacheSize::kFull;
+  std::atomic<uint64_t> available_bytes_ = 0;
+};
 
 }  // namespace
 

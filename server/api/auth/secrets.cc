@@ -9,7 +9,6 @@
 
 #include "absl/strings/escaping.h"
 #include "base/check.h"
-#include "base/status.h"
 #include "base/x509/certificates.h"
 
 namespace kv::auth {

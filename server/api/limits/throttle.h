@@ -6,7 +6,6 @@
 // else's.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <memory>
 

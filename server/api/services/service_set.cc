@@ -10,8 +10,6 @@
 namespace kv::api {
 namespace {
 
-using namespace etcdserverpb;  // NOLINT(google-build-using-namespace): most of its names are used.
-
 // How often the cached disk usage, database size and membership are updated.
 constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
 
@@ -20,14 +18,7 @@ ReadScheduler::Limits ReadLimits(const Options& options) {
 }
 
 const google::protobuf::ServiceDescriptor* FindService(const std::string& name) {
-  // One reference per .proto file keeps the linker from dropping its descriptors.
-  static_cast<void>(RangeRequest::descriptor());
-  static_cast<void>(v3lockpb::LockRequest::descriptor());
-  static_cast<void>(v3electionpb::LeaderRequest::descriptor());
-  static_cast<void>(kvd::v1::PutRequest::descriptor());
-  static_cast<void>(kvd::v1::NodeStatusRequest::descriptor());
-  static_cast<void>(grpc::health::v1::HealthCheckRequest::descriptor());
-  static_cast<void>(grpc::reflection::v1::ServerReflectionRequest::descriptor());
+  // Nothing else refers to this .proto file, so the linker would drop its descriptors.
   static_cast<void>(grpc::reflection::v1alpha::Anchor::descriptor());
   return google::protobuf::DescriptorPool::generated_pool()->FindServiceByName(name);
 }
@@ -217,7 +208,7 @@ void ServiceSet::Compact() {
                                         parts_.replica->leading() ? Role::kLeader : Role::kOther,
                                         state.revision, state.compacted);
   if (!revision) return;
-  CompactionRequest request;
+  etcdserverpb::CompactionRequest request;
   request.set_revision(*revision);
   parts_.replica->Propose(EncodeCommand(kvd::internal::COMPACT, request.SerializeAsString()),
                           RequestTimeout(options_), [](const ProposalResult&) {});

@@ -8,7 +8,6 @@
 
 #include "absl/strings/escaping.h"
 #include "base/status.h"
-#include "server/api/services/common/responses.h"
 #include "server/api/services/common/validate.h"
 #include "server/api/services/middleware/audit_log.h"
 #include "server/api/services/middleware/authenticator.h"

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_store.h"
 #include "server/replica/forward.h"

@@ -9,18 +9,17 @@
 namespace kv::api {
 
 Task<QuotaService::Changed> QuotaService::Set(const Call& call, kvd::v1::Quota request) {
-  request.DiscardUnknownFields();
-  return Change(call, QuotaOf(request), SetQuotaCommand(request));
+  CO_RETURN_IF_ERROR(CheckQuota(QuotaOf(request)));
+  co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(call,
+                                                                          SetQuotaCommand(request));
 }
 
 Task<QuotaService::Changed> QuotaService::Remove(const Call& call,
                                                  kvd::v1::QuotaRemoveRequest request) {
-  return Change(call, {.prefix = request.prefix()}, RemoveQuotaCommand(request.prefix()));
-}
-
-Task<QuotaService::Changed> QuotaService::Change(Call call, Quota checked, std::string command) {
-  CO_RETURN_IF_ERROR(CheckQuota(checked));
-  co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(call, std::move(command));
+  const Quota quota{.prefix = request.prefix()};
+  CO_RETURN_IF_ERROR(CheckQuota(quota));
+  co_return co_await parts_.context.Propose<kvd::v1::QuotaChangeResponse>(
+      call, RemoveQuotaCommand(quota.prefix));
 }
 
 Task<kvd::v1::QuotaListResponse> QuotaService::List(const Call& call, kvd::v1::QuotaListRequest) {

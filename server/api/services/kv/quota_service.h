@@ -22,8 +22,6 @@ class QuotaService {
   Task<kvd::v1::QuotaListResponse> List(const Call& call, kvd::v1::QuotaListRequest request);
 
  private:
-  // Proposes `command` if `checked`, the quota that it sets or removes, is valid.
-  Task<Changed> Change(Call call, Quota checked, std::string command);
   kvd::v1::QuotaListResponse VisibleTo(const Principal& principal) const;
 
   const Parts parts_;

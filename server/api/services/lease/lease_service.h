@@ -4,8 +4,6 @@
 // LeaseManager forwards renewals and TTL queries to it.
 #pragma once
 
-#include <cstdint>
-
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/admin/activity_recorder.h"
 #include "server/api/limits/read_scheduler.h"

@@ -5,7 +5,6 @@
 // is canceled if its client reads nothing for kIdleTimeout after the copy is ready. Thread-safe.
 #pragma once
 
-#include <cstdint>
 #include <functional>
 #include <memory>
 

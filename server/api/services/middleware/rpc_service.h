@@ -6,7 +6,6 @@
 #include <google/protobuf/message.h>
 
 #include <functional>
-#include <string>
 #include <type_traits>
 #include <utility>
 

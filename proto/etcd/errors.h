@@ -112,7 +112,7 @@ struct Error {
                                                "etcdserver: permission denied"};
   static constexpr EtcdError kInvalidAuthToken{Code::kUnauthenticated,
                                                "etcdserver: invalid auth token"};
-  // etcd does not have this error.
+  // etcd does not have this error. Clients retry on its exact text, so it cannot be reworded.
   static constexpr EtcdError kCorruptMember{
       Code::kUnavailable,
       "the data of this member is damaged, and the request had no effect; use another member, and "

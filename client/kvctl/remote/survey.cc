@@ -127,7 +127,7 @@ pb::StatusResponse AsStatusResponse(const kvd::v1::MemberStatus& member) {
   for (const std::string& warning : member.warnings()) {
     if (warning.starts_with("slow disk")) status.add_errors(warning);
   }
-  if (!member.disk_health().damage().empty()) status.add_errors("damaged disk");
+  if (!member.disk_health().damage().empty()) status.add_errors("disk corruption");
   for (const kvd::v1::Alarm& alarm : member.alarms()) {
     status.add_errors(fmt::format("memberID:{} alarm:{}", alarm.member_id(), alarm.type()));
   }

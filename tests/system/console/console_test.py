@@ -128,17 +128,17 @@ def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     console.check_page()
 
     m3.kill()
-    page.see(".verdict.warning", "m3 is down", "2 of 3 voters up", "no spare voter")
+    page.see(".verdict.warning", "m3 is down", "2 of 3 voters up", "Cannot tolerate")
     page.see(".member.critical", "m3", "Down")
     console.see_problems_of(m1)
 
     m2.kill()
     page.refresh()
-    page.see(".verdict.critical", "1 of 3 voters up", "The quorum is lost")
+    page.see(".verdict.critical", "1 of 3 voters up", "Quorum is lost")
     console.see_problems_of(m1)
 
     m1.kill()
-    page.see("[role=alert]", "cut off", "The data below is from")
+    page.see("[role=alert]", "Lost connection", "The data below is from")
     page.see(".stale .member", "m1")
     for scheme in "dark", "light":
         page.use_scheme(scheme)
@@ -160,8 +160,8 @@ def test_backup(console, stack):
     page.see(
         ".backup",
         "Not encrypted",
-        f"Z, revision {revision} Back to 2",
-        "in the backup All Uploader m1",
+        f"Z, revision {revision} Restorable from 2",
+        "backed up All Uploader m1",
         "Last verification 2",
     )
 
@@ -189,7 +189,7 @@ def test_the_admin_port_offers_only_the_cluster(console):
 def test_without_the_json_api(console):
     page, member, _ = console.start("--enable-grpc-gateway=false")
     page.open(member, "keys")
-    page.see("main", "The JSON API is off")
+    page.see("main", "The JSON API is disabled")
 
 
 def test_behind_a_proxy_with_a_path_prefix(console, stack):
@@ -215,7 +215,7 @@ def test_login_with_few_rights_and_expired_token(console):
     page.click("Keys")
     page.type("user", "alice")
     page.type("password", "wrong\n")
-    page.see("form", "password is wrong")
+    page.see("form", "Incorrect")
     console.check_page()
     page.log_in("alice")
     page.see("#tree")
@@ -228,12 +228,12 @@ def test_login_with_few_rights_and_expired_token(console):
     page.see("#changes", "a/new", "z/new")
     assert "private" not in page.texts("main")[0]
     page.open(member, "keys?key=private/new")
-    page.see("#value", "may not read")
+    page.see("#value", "do not have permission")
     page.click("Activity")
-    page.see("main", "needs the role root or kvd:observer")
+    page.see("main", "root or kvd:observer")
     page.click("Leases")
-    page.see("#locks", "a/lock", "z/lock", "of user root")
-    page.see("#leases tr", "a/lock", "of user root")
+    page.see("#locks", "a/lock", "z/lock", "owned by root")
+    page.see("#leases tr", "a/lock", "owned by root")
     assert "private" not in page.texts("main")[0]
 
     root.call("auth/role/add", name="kvd:observer")
@@ -243,7 +243,7 @@ def test_login_with_few_rights_and_expired_token(console):
     page.click("Leases")
 
     root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
-    page.see("form", "Your login has expired")
+    page.see("form", "session has expired")
     page.log_in("root")
     page.see("#locks", "private/lock")
     page.click("Log out")
@@ -305,7 +305,7 @@ def test_hostile_keys_values_and_names(console, stack):
         page.click(key)
         page.see("#value", key, value)
         console.check_page()
-    page.see("#value", "only the start")
+    page.see("#value", "truncated")
     page.type("prefix", "bad\\xff\n")
     page.see(".path", r"bad\xff")
     assert page.texts(".entry") == [cases[1][2]]
@@ -342,8 +342,8 @@ def test_versions_and_their_differences(console):
     same = {f"field{number}": number for number in range(20)}
     revisions = [client.put("config", json.dumps({"a": n, **same, "z": n})) for n in (1, 2, 3)]
     page.open(member, "keys?key=config")
-    page.see("#value", "3 (newest)", '"a": 3')
-    page.click("Difference")
+    page.see("#value", "3 (latest)", '"a": 3')
+    page.click("Diff")
     page.see("#value", "From version 2 to version 3", "14 unchanged lines")
     assert page.texts("del, ins") == ['- "a": 2,', '+ "a": 3,', '- "z": 2', '+ "z": 3']
     page.click("Older")
@@ -353,7 +353,7 @@ def test_versions_and_their_differences(console):
     page.see("#value", "first version")
     client.call("kv/compaction", revision=revisions[1])
     page.click("Newer")
-    page.see("#value", "Version 2", "Compaction has removed")
+    page.see("#value", "Version 2", "compacted")
 
 
 def test_create_edit_delete_and_undo_never_overwrite_an_unseen_change(console):
@@ -425,7 +425,7 @@ def test_a_change_needs_the_rights_of_the_user_and_survives_a_new_login(console)
     page.type("name", "b/k")
     page.type("text", "typed")
     page.press("Review", "Create")
-    page.see("#editor", "refused", "needs the rights")
+    page.see("#editor", "rejected", "read and write permission")
     page.press("Back to editing")
     page.type("name", "a/k")
     root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
@@ -483,7 +483,7 @@ def test_live_changes_survive_a_flood(console):
 
     # One transaction exceeds the page's limit for a refresh, however slow the machine is.
     client.put_many([f"live/{number}" for number in range(100)], "x" * 20_000)
-    page.see("#changes", "skips some changes")
+    page.see("#changes", "some changes are not shown")
     await_condition("new changes", lambda: client.put("live/after") and "live/after" in page.texts("#changes")[0])
     assert len(page.texts("#changes tbody tr")) == 50
     console.check_page()
@@ -514,11 +514,11 @@ def test_leases_and_locks(console):
     client.campaign("jobs/leader", "second", ID=0xABC, TTL=3600)
     client.put("services/web", "address", lease=0xABC)
     page.open(member, "leases")
-    page.see("#locks tr", "jobs/leader", f"Holds first lease {holder:x}", "Waits second lease abc")
+    page.see("#locks tr", "jobs/leader", f"Holder first lease {holder:x}", "Waiting second lease abc")
     page.see("#leases tr", "abc", "services/web", "min of 60 min")
     console.check_page()
     client.call("lease/revoke", ID=str(holder))
-    page.see("#locks", "Holds second")
+    page.see("#locks", "Holder second")
     page.click("services/web")
     page.see("#value", "address", "Lease abc")
 
@@ -532,7 +532,7 @@ def test_a_full_quota_is_a_problem_and_shows_its_refusals(console):
     page.see("main", "/<b>/ uses 100% of its quota")
     page.open(member, "activity")
     page.see("#quotas tbody tr", "/<b>/", "150 B of 1", "2 of 2")
-    assert page.texts("#quotas [data-label=Refusals]") == ["1"]
+    assert page.texts("#quotas [data-label=Rejected]") == ["1"]
 
 
 def test_activity_names_the_one_of_fifty_clients_that_floods_a_prefix(console, stack):

@@ -150,7 +150,7 @@ def failures(page, m1, m2, m3):
     page.see(".verdict.warning", "m3 is down")
     yield "member-down"
     m2.kill()
-    page.see("main", "The quorum is lost", "No leader")
+    page.see("main", "Quorum is lost", "No leader")
     yield "no-quorum"
     m1.kill()
     page.see(".cut-off")

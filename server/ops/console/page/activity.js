@@ -1,4 +1,4 @@
-// The view "Activity": the prefixes and clients that cause the load, quotas, slow requests and lagging watchers.
+// The Activity view: the prefixes and clients that cause the load, quotas, slow requests and lagging watchers.
 
 import {call} from './api.js';
 import {h} from './dom.js';
@@ -54,7 +54,7 @@ const QUOTA_COLUMNS = [
   ['History', row => row.measuring ? muted('–') : size(row.history_bytes), 'number'],
   ['Keys', row => quotaUse(count, row.keys, row.quota.keys), 'number'],
   ['Max writes/s', ({quota}) => Number(quota.writes_per_second) ? count(quota.writes_per_second) : muted('–'), 'number'],
-  ['Refusals', row => count(row.refusals), 'number'],
+  ['Rejected', row => count(row.refusals), 'number'],
 ];
 
 export function show(activity, params) {
@@ -64,12 +64,12 @@ export function show(activity, params) {
   const rateColumns = RATES.map(([field, label, format]) => [`${label}/s`,
     ({rates = {}}) => rates[field] ? [format(rates[field]), meter(rates[field], total[field])] : muted('–'), 'number']);
   return [
-    heading('h1', title, 'Estimates for the last ten seconds, summed over the members.',
+    heading('h1', title, 'Estimated over the last 10 seconds, across all members.',
       choice('Sort by', [['', 'Busiest'], ...RATES], by, field => navigate('activity', {...params, by: field}))),
-    missing && notice(`The numbers do not include these members, because they did not answer: ${missing.join(', ')}.`),
+    missing && notice(`These members did not respond and are not included: ${missing.join(', ')}.`),
     facts('card totals', RATES.map(([field, label, format]) => [`${label} per second`, format(total[field])])),
     listCard(params, {
-      id: 'prefixes', title: 'Busiest prefixes', ifEmpty: 'No client has used a key in the last ten seconds.',
+      id: 'prefixes', title: 'Busiest prefixes', ifEmpty: 'No key activity in the last 10 seconds.',
       rows: sorted(activity.prefixes), keyOf: row => row.prefix ?? '',
       columns: [
         ['Prefix', row => prefixLink(row.prefix)],
@@ -78,17 +78,17 @@ export function show(activity, params) {
       ],
     }),
     listCard(params, {
-      id: 'clients', title: 'Busiest clients', ifEmpty: 'No client has used a key in the last ten seconds.',
+      id: 'clients', title: 'Busiest clients', ifEmpty: 'No key activity in the last 10 seconds.',
       rows: sorted(activity.clients), keyOf: row => JSON.stringify(row.client),
       columns: [
         ['Client', ({client, busiest_port: port, busiest_port_share: share = 0}) =>
-          [clientName(client), port && h('span.detail', ` ${Math.round(100 * share)} % from port ${port}`)]],
+          [clientName(client), port && h('span.detail', ` ${Math.round(100 * share)}% from port ${port}`)]],
         ['Busiest prefix', row => prefixLink(row.busiest_prefix), 'wide'],
         ...rateColumns,
       ],
     }),
     activity.quotas && listCard(params, {
-      id: 'quotas', title: 'Quotas', hint: 'Bytes include the history. Each member counts refusals since its start.',
+      id: 'quotas', title: 'Quotas', hint: 'Bytes include history. Rejected requests are counted since each member last started.',
       rows: activity.quotas, keyOf: row => row.quota.prefix, columns: QUOTA_COLUMNS,
     }),
     listCard(params, {
@@ -100,7 +100,7 @@ export function show(activity, params) {
           detail(keyName(fromBase64(row.key)))]],
         ['Client', row => clientName(row.client), 'wide'],
         ['Duration', row => [h('strong', milliseconds(row.total_ms)), detail(phases(row))]],
-        ['Ended', row => [clockTime(row.time_ms), detail('on ', prose(row.member))]],
+        ['Finished', row => [clockTime(row.time_ms), detail('on ', prose(row.member))]],
       ],
     }),
     listCard(params, {
@@ -109,7 +109,7 @@ export function show(activity, params) {
       columns: [
         ['First key', row => keyName(fromBase64(row.key))],
         ['Client', row => [clientName(row.client), detail('on ', prose(row.member))], 'wide'],
-        ['Cause', row => row.blocked ? 'The client reads too slowly.' : 'The watcher reads old revisions.'],
+        ['Cause', row => row.blocked ? 'The client is reading too slowly.' : 'The watcher is catching up on old revisions.'],
         ['Revisions behind', row => count(row.revisions_behind), 'number'],
       ],
     }),

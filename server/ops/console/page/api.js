@@ -2,14 +2,14 @@
 
 export const onClientPort = new URL('.', location.href).pathname.endsWith('/ui/');
 
-// Status codes of gRPC.
+// gRPC status codes.
 export const NOT_FOUND = 5, PERMISSION_DENIED = 7, OUT_OF_RANGE = 11, UNAUTHENTICATED = 16;
 
 const TIMEOUT_MS = 10000;
 // Several clusters may share one origin behind a proxy.
 const SESSION_ITEM = `kvd login ${location.pathname}`;
 
-// Returns {user, token} after a login, {expired: USER} after the member has refused the token, otherwise {}.
+// Returns {user, token} after a login, {expired: USER} after the member has rejected the token, otherwise {}.
 export const session = () => JSON.parse(sessionStorage.getItem(SESSION_ITEM)) ?? {};
 const setSession = value => sessionStorage.setItem(SESSION_ITEM, JSON.stringify(value));
 
@@ -20,14 +20,14 @@ export const needsLogin = error =>
 export const wasNotApplied = error =>
   [3, 5, 6, 7, 8, 9, 11, 12, 15, 16].includes(error.code) || error.message === 'etcdserver: no leader';
 
-// Throws an Error if the request fails. The Error has a `code` if kvd has refused the call.
+// Throws an Error if the request fails. The Error has a `code` if kvd has rejected the call.
 async function request(url, {signal = AbortSignal.timeout(TIMEOUT_MS), ...options} = {}) {
   const response = await fetch(url, {cache: 'no-store', signal, ...options}).catch(() => {
-    throw new Error('The member does not answer.');
+    throw new Error('The member is not responding.');
   });
   if (response.ok) return response;
   const body = await response.json().catch(() => ({}));
-  const {code, message = `The response has HTTP status ${response.status}.`} = body.error?.code ? body.error : body;
+  const {code, message = `Unexpected HTTP status ${response.status}.`} = body.error?.code ? body.error : body;
   throw Object.assign(new Error(message), {code, httpStatus: response.status});
 }
 
@@ -39,7 +39,7 @@ async function post(path, body, signal) {
   } catch (error) {
     if (!token || !needsLogin(error)) throw error;
     if (session().token === token) setSession({expired: user});
-    return post(path, body, signal);  // Succeeds if the cluster no longer asks for a login.
+    return post(path, body, signal);  // Succeeds if the cluster no longer requires authentication.
   }
 }
 

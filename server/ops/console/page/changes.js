@@ -1,4 +1,4 @@
-// Live changes in the view "Keys". The watch starts only on request, because it adds load to the member.
+// Live changes in the Keys view. The watch starts only on request, because it adds load to the member.
 
 import {streamLines} from './api.js';
 import {h} from './dom.js';
@@ -54,12 +54,12 @@ class ChangeFeed {
       for await (const line of streamLines('watch', ranges.map(range => ({create_request: range})), signal)) {
         this.#receive(JSON.parse(line));
         this.#bytes += line.length;
-        if (this.#bytes > MAX_BYTES_PER_REFRESH) this.close('The keys change too fast. The list skips some changes.');
+        if (this.#bytes > MAX_BYTES_PER_REFRESH) this.close('Keys are changing too quickly, so some changes are not shown.');
         if (signal.aborted) return;
       }
       throw new Error('the member closed it');
     } catch (error) {
-      if (!signal.aborted) this.close(`The list may miss changes, because the watch was interrupted: ${error.message}`);
+      if (!signal.aborted) this.close(`Some changes may be missing because the watch was interrupted: ${error.message}`);
     }
   }
 
@@ -82,7 +82,7 @@ class ChangeFeed {
 
 let feed;
 
-export const pause = () => feed?.close('The list misses the changes from the time when it was hidden.');
+export const pause = () => feed?.close('Changes made while this list was hidden are not shown.');
 
 export function changesCard(prefix, page) {
   if (feed?.prefix !== prefix) {
@@ -90,7 +90,7 @@ export function changesCard(prefix, page) {
     feed = new ChangeFeed(prefix);
   }
   feed.follow(page);
-  const hint = prefix ? ['Keys that start with ', keyName(prefix, 60)] : 'All keys that you may read';
+  const hint = prefix ? ['Keys that start with ', keyName(prefix, 60)] : 'All keys that you can read';
   const controls = button(feed.enabled ? 'Stop' : 'Watch', page.readable && (() => feed.toggle()));
   return card({id: 'changes', title: 'Live changes', hint, controls},
     feed.warning && notice(feed.warning),
@@ -104,6 +104,6 @@ export function changesCard(prefix, page) {
       rows: feed.changes,
       keyOf: ({revision, key}) => `${revision} ${key}`,
       ifEmpty: !feed.enabled ? 'Press Watch to see changes as they happen.'
-        : feed.created ? 'Watching. No key has changed yet.' : 'Connecting…',
+        : feed.created ? 'Watching. No changes yet.' : 'Connecting…',
     })));
 }

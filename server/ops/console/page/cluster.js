@@ -1,4 +1,4 @@
-// The view "Cluster": problems, quorum, members, backup, load and events. The server finds and words the problems.
+// The Cluster view: problems, quorum, members, backup, load and events. The server diagnoses the problems.
 
 import {onClientPort} from './api.js';
 import {h} from './dom.js';
@@ -21,8 +21,8 @@ function quorum({members = [], spare_voters: spare = 0}) {
   return voters.length > 0 && h('div.quorum',
     h('div.voters', {'aria-hidden': true}, voters.map(voter => h('span', {class: isUp(voter) ? 'good' : 'critical'}))),
     h('strong', `${voters.filter(isUp).length} of ${plural(voters.length, 'voter')} up`),
-    muted(spare < 0 ? 'The quorum is lost.'
-      : spare === 0 ? 'The quorum has no spare voter.' : `The quorum can lose ${plural(spare, 'voter')}.`));
+    muted(spare < 0 ? 'Quorum is lost.'
+      : spare === 0 ? 'Cannot tolerate a voter failure.' : `Can tolerate losing ${plural(spare, 'voter')}.`));
 }
 
 function verdict(status, stale) {
@@ -31,7 +31,7 @@ function verdict(status, stale) {
     h('div', h('h2', prose(summary)), text && h('p', prose(text))));
   return h('section.card.verdict', {class: health(status).tone},
     h('ul', status.problems?.map(problem => row(toneOf(problem), capitalize(problem.summary), problem.next_step)) ??
-      (stale ? row('warning', 'The state of the cluster is unknown', 'It was healthy before the page was cut off.')
+      (stale ? row('warning', 'Cluster status is unknown', 'The cluster was healthy before the connection was lost.')
         : row('good', 'The cluster is healthy', 'No member reports a problem.'))),
     quorum(status));
 }
@@ -50,12 +50,12 @@ function totals(members) {
 function vitalFacts(vitals = {}) {
   const {processor_throttled: throttled, round_trips: trips} = vitals;
   const time = ms => milliseconds(Math.round(ms * 10) / 10);
-  const percent = share => `${Math.round(100 * share)} %`;
+  const percent = share => `${Math.round(100 * share)}%`;
   const known = (value, format) => value === undefined ? muted('unknown') : format(value);
   const marked = (cause, content) => vitals.slow_cause === cause ? h('strong.slow.warning', content) : content;
   return [
     ['Sync', marked('disk', known(vitals.sync_ms, time))],
-    ['Processor', marked('processor', [
+    ['CPU', marked('processor', [
       known(vitals.processor_use, use => `${percent(use)} used`),
       vitals.processor_delay_ms !== undefined && `, ${time(vitals.processor_delay_ms)} delay`,
       throttled !== undefined && `, ${percent(throttled)} throttled`,
@@ -79,7 +79,7 @@ function memberFacts(member) {
       ['Disk', size(used), muted(`, ${size(free)} free`), usage(used, Number(used) + Number(free))],
       ...vitalFacts(member.vitals),
       ...(member.certificates ?? []).map(({port, seconds_left: left}) =>
-        [`Certificate of the ${port} port`, left > 0 ? `expires in ${duration(left)}` : badge('Expired', 'critical')]),
+        [`${capitalize(port)} certificate`, left > 0 ? `expires in ${duration(left)}` : badge('Expired', 'critical')]),
     ]),
   ];
 }
@@ -101,18 +101,18 @@ function memberCard(member, allAlarms) {
 function backupCard({backup, members}) {
   if (!backup) {
     return h('section.card.backup', h('h2', 'Backup'),
-      h('p.muted', prose('Continuous backup is off. `--backup-url` turns it on (`backup.url` in the Helm chart).')));
+      h('p.muted', prose('Continuous backup is off. Enable it with `--backup-url` (`backup.url` in the Helm chart).')));
   }
   const {restorable_time: restorable, lag_seconds: lag, verified_time: verified} = backup;
   const uploaders = members.filter(member => member.backup?.uploads).map(member => visible(member.name));
   return h('section.card.backup',
     h('h2', 'Backup', !backup.encrypted && badge('Not encrypted', 'warning'),
-      backup.has_hole && badge('Has a hole', 'warning'), backup.other_timelines?.length > 0 && badge('Forked', 'warning')),
+      backup.has_hole && badge('Has a gap', 'warning'), backup.other_timelines?.length > 0 && badge('Forked', 'warning')),
     facts('', [
       ['Restorable up to', restorable
         ? [utcTime(restorable), muted(`, revision ${count(backup.restorable_revision)}`)] : 'No backup yet'],
-      backup.first_time && ['Back to', [utcTime(backup.first_time), muted(`, revision ${count(backup.first_revision)}`)]],
-      restorable && ['Writes in the backup', lag ? `All but the last ${duration(lag)}` : 'All'],
+      backup.first_time && ['Restorable from', [utcTime(backup.first_time), muted(`, revision ${count(backup.first_revision)}`)]],
+      restorable && ['Writes backed up', lag ? `All but the last ${duration(lag)}` : 'All'],
       ['Uploader', uploaders.join(', ') || 'None'],
       ['Last verification', verified ? utcTime(verified) : 'Never'],
     ]));
@@ -128,7 +128,7 @@ function eventsCard({events = []}) {
       ],
       rows: [...events].reverse(),
       keyOf: event => event.id,
-      ifEmpty: 'No event is known.',
+      ifEmpty: 'No events.',
     })));
 }
 
@@ -148,7 +148,7 @@ export function show(status, {stale}) {
       eventsCard(status),
     ],
     h('footer.muted',
-      self && h('p', `Cluster ${hexId(status.cluster_id)}, as member ${visible(self.name)} sees it.`),
+      self && h('p', `Cluster ${hexId(status.cluster_id)}, as seen by member ${visible(self.name)}.`),
       !onClientPort && h('p', 'Keys, activity, leases and locks are on the client port, at ',
         h('code', `${visible(self?.client_urls?.[0])}/ui/`))),
   ];

@@ -93,6 +93,6 @@ export function diffListing(before, after) {
   });
   return [
     h('pre.scroll.diff', {key: 'diff', tabindex: 0, role: 'region', 'aria-label': 'Difference'}, rows),
-    (room < 0 || lines.length > MAX_LINES) && h('p.footnote', 'The difference is long, so this is only its start.'),
+    (room < 0 || lines.length > MAX_LINES) && h('p.footnote', 'The diff is too long to show in full.'),
   ];
 }

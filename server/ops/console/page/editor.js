@@ -1,7 +1,7 @@
-// Changes one key in the view "Keys": edit, review the difference, write, undo.
+// Changes one key in the Keys view: edit, review the diff, write, undo.
 //
 // Each write is a transaction that compares the key's mod_revision with that of the reviewed version.
-// So it overwrites nothing that the user has not seen, and it is safe to repeat.
+// It therefore never overwrites anything that the user has not seen, and is safe to retry.
 // A "version" is {bytes, mod_revision, lease}, or null if the key does not exist.
 
 import {NOT_FOUND, PERMISSION_DENIED, call, isReadOnly, wasNotApplied} from './api.js';
@@ -72,19 +72,19 @@ function conflict(before, current) {
   const what = !current ? 'has been deleted' : `was ${before ? 'changed' : 'already written'} at revision ${count(current.mod_revision)}`;
   return {
     before: current,
-    failure: `Conflict: the key ${what}. The difference below now starts from that state.`,
+    failure: `Conflict: the key ${what}. The diff below has been updated to match.`,
     retry: 'Apply anyway',
   };
 }
 
-function refusal(error, {after}) {
+function failureOf(error, {after}) {
   if (!wasNotApplied(error)) return {failure: `The request failed: ${error.message}`, retry: 'Try again', uncertain: true};
   if (error.code === NOT_FOUND && after?.lease) {
-    return {failure: `The lease ${hexId(after.lease)} of the key has ended. Without a lease, the key never expires.`,
+    return {failure: `Lease ${hexId(after.lease)} has expired or was revoked. Without a lease, the key never expires.`,
       retry: 'Create without a lease', after: {...after, lease: undefined}};
   }
-  const cause = error.code === PERMISSION_DENIED ? 'your user needs the rights to read and to write this key.' : error.message;
-  return {failure: `The member refused the request: ${cause}`};
+  const cause = error.code === PERMISSION_DENIED ? 'you need read and write permission for this key.' : error.message;
+  return {failure: `The request was rejected: ${cause}`};
 }
 
 function finish(change) {
@@ -110,7 +110,7 @@ async function write(event) {
     if (applied || (uncertain && sameValue(current, after))) return finish({key, before, after: current});
     review({...change, ...conflict(before, current), uncertain: false});
   } catch (error) {
-    review({...change, ...refusal(error, change)});
+    review({...change, ...failureOf(error, change)});
   }
   refresh();  // Shows the login form if the token has expired.
 }
@@ -132,9 +132,9 @@ function reviewCard({key, before, after, form, difference, failure, retry, busy,
     uncertain && notice('The change may have been applied. It is safe to try again.'),
     after && isJson(before) && !isJson(after) && notice('The old value is a JSON object or array, but the new one is not.'),
     [before, after].some(version => version?.bytes.startsWith('k8s\0')) &&
-      notice('This is an object of Kubernetes. The change bypasses the checks and finalizers of its API server.'),
+      notice('This is a Kubernetes object. Changing it here bypasses API server validation and finalizers.'),
     h('div', difference),
-    lease && h('p.footnote', `The key keeps the lease ${hexId(lease)}, and ends with it.`),
+    lease && h('p.footnote', `The key stays attached to lease ${hexId(lease)} and expires with it.`),
     h('div.toolbar.actions',
       button(busy ? 'Writing…' : retry ?? verb, !busy && !sameValue(before, after) && write, after ? 'primary' : 'primary critical'),
       form && button('Back to editing', !busy && (() => show({key, before, after, form}))),
@@ -156,7 +156,7 @@ function formCard({key, before, after, form}) {
       isNew && h('label', 'Key', h('input.mono', {name: 'name', value: form.name, required: '', ...VERBATIM})),
       h('label', 'Value', h('textarea.mono', {name: 'text', value: form.text, rows: 14, ...VERBATIM})),
       h('label.muted', h('input', {type: 'checkbox', name: 'escaped', checked: form.escaped ? '' : undefined}),
-        'In the value, \\xNN means one byte'),
+        'Interpret \\xNN in the value as a byte'),
       h('div.toolbar.actions', h('button.primary', 'Review'), button('Cancel', () => show(null)))));
 }
 

@@ -1,4 +1,4 @@
-// The view "Keys". It loads one page of one level of the tree, so the size of the store does not matter.
+// The Keys view. It loads one page of one level of the tree, so the size of the store does not matter.
 
 import {call, isReadOnly} from './api.js';
 import {changesCard, pause as pauseChanges} from './changes.js';
@@ -72,7 +72,7 @@ function tree({children = [], readable}, {prefix = '', from, key: chosen}) {
       ],
       rows: children,
       keyOf: child => child.key,
-      ifEmpty: readable ? 'There are no keys here.' : 'Your user may not read keys with this prefix.',
+      ifEmpty: readable ? 'There are no keys here.' : 'You do not have permission to read keys with this prefix.',
     })),
     children.some(child => child.estimated) && h('p.footnote', '≈ marks an estimate from a sample of the keys.'),
   ];
@@ -91,7 +91,7 @@ export function show(data, params) {
   const {page, value, readOnly} = data;
   const changes = changesCard(params.prefix ?? '', page);  // Keeps the watch alive behind the editor, too.
   return editorCard() || [
-    heading('h1', title, `At revision ${count(page.revision)}. Choose a key to see its value.`, searchForm(params, readOnly)),
+    heading('h1', title, `At revision ${count(page.revision)}. Select a key to see its value.`, searchForm(params, readOnly)),
     !readOnly && undoBar(),
     h('div.browser', listCard(data, params), value && valueCard(value, params, readOnly), changes),
   ];

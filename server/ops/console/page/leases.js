@@ -1,4 +1,4 @@
-// The view "Leases and locks": the time left, the keys, and who holds or waits for each lock.
+// The Leases and locks view: the time left, the keys, and who holds or waits for each lock.
 
 import {call} from './api.js';
 import {h} from './dom.js';
@@ -15,7 +15,7 @@ function timeLeft({seconds_left: left, ttl_seconds: ttl}) {
   return [left === undefined ? 'unknown' : duration(left), muted(` of ${duration(ttl)}`), meter(left, ttl)];
 }
 
-const ownerOf = ({owner}) => owner && muted(' of user ', keyName(fromBase64(owner), 60));
+const ownerOf = ({owner}) => owner && muted(' owned by ', keyName(fromBase64(owner), 60));
 
 function leaseKeys({keys = [], key_count: total = 0}) {
   if (!total) return muted('No keys');
@@ -28,11 +28,11 @@ function leaseKeys({keys = [], key_count: total = 0}) {
 function queue({candidates = [], candidate_count: total}) {
   return [
     h('ol.queue', candidates.map(({key, value, lease = {}}, position) => h('li', {key},
-      position ? badge('Waits') : badge('Holds', 'good'),
+      position ? badge('Waiting') : badge('Holder', 'good'),
       h('span', value && [h('strong', keyName(fromBase64(value), 60)), ' '],
         muted('lease ', h('span.mono', hexId(lease.id))), ownerOf(lease)),
       h('span.number', timeLeft(lease))))),
-    total > candidates.length && h('p.detail', `The queue has ${count(total - candidates.length)} more.`),
+    total > candidates.length && h('p.detail', `${count(total - candidates.length)} more waiting.`),
   ];
 }
 
@@ -44,7 +44,7 @@ export function show([{locks, incomplete}, {leases, next}], {from}) {
       incomplete && notice('This list is incomplete, because there are too many leases, keys or locks.'),
       table({
         columns: [['Name', lock => lockLink(fromBase64(lock.name)), 'third'], ['Holder and waiters', queue, 'wide']],
-        rows: locks, keyOf: lock => lock.name, ifEmpty: 'There are no locks that you may see.',
+        rows: locks, keyOf: lock => lock.name, ifEmpty: 'No locks are visible to you.',
       })),
     card({id: 'leases', title: 'Leases'},
       table({
@@ -54,7 +54,7 @@ export function show([{locks, incomplete}, {leases, next}], {from}) {
           ['Time left', timeLeft, 'number'],
         ],
         rows: leases, keyOf: lease => lease.id,
-        ifEmpty: from || next ? 'This page has no leases that you may see.' : 'There are no leases that you may see.',
+        ifEmpty: from || next ? 'No leases on this page are visible to you.' : 'No leases are visible to you.',
       }),
       pager(from, next, start => navigate('leases', {from: start}))),
   ];

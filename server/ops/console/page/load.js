@@ -1,4 +1,4 @@
-// The charts of the view "Cluster". A member that is down reports no history, so the page keeps a copy.
+// The charts of the Cluster view. A member that is down reports no history, so the page keeps a copy.
 
 import {chart} from './chart.js';
 import {h} from './dom.js';
@@ -62,7 +62,7 @@ export function loadCharts(status) {
     return [new Date(time * 1000), ...series.map(value)];
   });
   const options = [['', 'All members'], ...status.members.map(member => [member.id, visible(member.name)])];
-  const hint = `Up to the last 15 minutes.${histories.length > 1 ? ' Latency is that of the slowest member.' : ''}`;
+  const hint = `Up to the last 15 minutes.${histories.length > 1 ? ' Latency is shown for the slowest member.' : ''}`;
   return [
     heading('h2', 'Load', hint, status.members.length > 1 && choice('Member', options, chosenId, choose)),
     h('div.charts', CHARTS.map(definition => chart(definition, rows(definition)))),

@@ -17,8 +17,8 @@ async function submit(event) {
     if (sameUser) refresh();  // Keeps an unsaved edit.
     else location.reload();  // Drops the data that a previous user has loaded.
   } catch (error) {
-    const refused = error.message.includes('authentication failed');
-    failure = refused ? 'The user name or the password is wrong.' : `The login failed: ${error.message}`;
+    const rejected = error.message.includes('authentication failed');
+    failure = rejected ? 'Incorrect user name or password.' : `Login failed: ${error.message}`;
     redraw();
     password.select();
   }
@@ -27,8 +27,8 @@ async function submit(event) {
 export function loginForm() {
   return h('form.card.dialog', {onsubmit: submit},
     h('h1', 'Log in'),
-    h('p.muted', 'The console has only the rights of your user.'),
-    failure ? notice(failure, 'critical') : session().expired && notice('Your login has expired. Log in again.'),
+    h('p.muted', 'The console uses the permissions of your kvd user.'),
+    failure ? notice(failure, 'critical') : session().expired && notice('Your session has expired. Log in again.'),
     h('label', 'User', h('input', {name: 'user', autocomplete: 'username', autocapitalize: 'off', required: ''})),
     h('label', 'Password', h('input', {name: 'password', type: 'password', autocomplete: 'current-password'})),
     h('button.primary', 'Log in'));

@@ -64,11 +64,11 @@ function body() {
   const {result, error} = content;
   if (error && api.needsLogin(error)) return loginForm();
   if (error?.code === api.PERMISSION_DENIED) {
-    const reason = view === activity ? 'This view needs the role `root` or `kvd:observer`.' : error.message;
+    const reason = view === activity ? 'This view requires the `root` or `kvd:observer` role.' : error.message;
     return message('Permission denied', reason);
   }
   if (error?.httpStatus === 404) {
-    return message('The JSON API is off', 'This view needs it. Start the member with `--enable-grpc-gateway=true`.');
+    return message('The JSON API is disabled', 'To use this view, start the member with `--enable-grpc-gateway=true`.');
   }
   return [
     error && !status.error && notice(`This view is not up to date: ${error.message}`, 'critical'),
@@ -78,7 +78,7 @@ function body() {
 
 function draw() {
   const {user} = api.session();
-  const health = status.error ? {label: 'Cut off', tone: 'critical'} : status.result && cluster.health(status.result);
+  const health = status.error ? {label: 'Disconnected', tone: 'critical'} : status.result && cluster.health(status.result);
   document.title = [health?.label, view.title, 'kvd'].filter(Boolean).join(' · ');
   render(document.getElementById('console'),
     h('header',
@@ -88,9 +88,9 @@ function draw() {
       h('span.health', {role: 'status'}, health && link('cluster', {}, badge(health.label, health.tone))),
       user && h('span.user', h('bdi', keyText(toUtf8(user), 40)), button('Log out', api.logOut))),
     status.error && h('p.cut-off.critical', {role: 'alert'},
-      h('strong', `This page is cut off from ${location.host}. `), status.error.message,
+      h('strong', `Lost connection to ${location.host}. `), status.error.message,
       status.time && ` The data below is from ${clockTime(status.time)}.`,
-      ' The page keeps trying. You can also open the console of another member.'),
+      ' Retrying automatically. You can also open the console on another member.'),
     h('main', {key: view.title, class: status.error && 'stale'}, body()));
 }
 

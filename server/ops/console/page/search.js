@@ -1,4 +1,4 @@
-// The search by a part of the name, in the view "Keys". Its parameters are `prefix`, `text`, `deleted` and `from`.
+// Substring search on key names, in the Keys view. Its parameters are `prefix`, `text`, `deleted` and `from`.
 
 import {call} from './api.js';
 import {h} from './dom.js';
@@ -51,6 +51,6 @@ export function matchList({matches, next, revision}, {prefix, text, deleted, fro
     })),
     h('p.footnote', `Searched at revision ${count(revision)}.`,
       next && ' The next page searches more keys.',
-      deleted && ' A deleted key stays here until a compaction removes its history.'),
+      deleted && ' Deleted keys are listed until their history is compacted.'),
   ];
 }

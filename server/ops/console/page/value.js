@@ -1,4 +1,4 @@
-// One key in the view "Keys": its value, its older versions, and the difference between two versions.
+// One key in the Keys view: its value, its older versions, and the difference between two versions.
 // The parameter `revisions` lists the steps back from the newest version. The last one is shown.
 // A deleted key shows its last version, so the steps also lead across deletions.
 
@@ -10,14 +10,14 @@ import {count, fromBase64, hexDump, hexId, size, valueText, visible} from './for
 import {link, navigate} from './route.js';
 import {button, card, choice, empty, facts, keyName, notice} from './widgets.js';
 
-// Longer values are cut, because browsers need seconds to lay them out.
+// Longer values are truncated, because browsers need seconds to lay them out.
 const MAX_CHARACTERS = 100000, MAX_HEX_BYTES = 16384;
 
 const DECODED_LABELS = {JSON: 'JSON', KUBERNETES: 'Kubernetes'};
 const MISSING = {
-  [NOT_FOUND]: 'The key does not exist, and the history since the last compaction has no version of it.',
-  [OUT_OF_RANGE]: 'Compaction has removed the older history.',
-  [PERMISSION_DENIED]: 'Your user may not read this key.',
+  [NOT_FOUND]: 'The key does not exist, and has not existed since the last compaction.',
+  [OUT_OF_RANGE]: 'Older versions have been compacted.',
+  [PERMISSION_DENIED]: 'You do not have permission to read this key.',
 };
 
 const revisionsOf = params => params.revisions?.match(/\d+/g) ?? [];
@@ -30,7 +30,7 @@ async function loadVersion(key, revision) {
     return {...version, bytes: fromBase64(version.value)};
   } catch (error) {
     if (!MISSING[error.code]) throw error;
-    if (revision && error.code === NOT_FOUND) return {missing: 'The history has no older version.'};
+    if (revision && error.code === NOT_FOUND) return {missing: 'There is no older version.'};
     return {missing: MISSING[error.code]};
   }
 }
@@ -50,7 +50,7 @@ function content(version, tab) {
   const {text, cut} = textOf(version, tab);
   return [
     text ? listing(tab, text) : empty('The value is empty.'),
-    cut && h('p.footnote', 'This is only the start of the value. Download it to see the rest.'),
+    cut && h('p.footnote', 'The value is truncated. Download it to see all of it.'),
   ];
 }
 
@@ -64,7 +64,7 @@ async function difference(key, version) {
   return [
     diffListing(before.text, after.text),
     h('p.footnote', `From version ${count(previous.version)} to version ${count(version.version)}.`,
-      cut && ' The values are long, so this covers only their start.'),
+      cut && ' The values are too long to compare in full.'),
   ];
 }
 
@@ -103,13 +103,13 @@ export function valueCard({version, current, tab, body}, params, readOnly) {
   const revisions = revisionsOf(params);
   const older = revisionBefore(version);
   const open = steps => () => navigate('keys', {...params, revisions: steps.join()});
-  const tabs = [['text', 'Text'], ['hex', 'Hex'], ['diff', 'Difference']];
+  const tabs = [['text', 'Text'], ['hex', 'Hex'], ['diff', 'Diff']];
   if (version.decoded) tabs.unshift(['decoded', DECODED_LABELS[version.format]]);
   const close = link('keys', {...params, key: '', revisions: '', tab: ''}, 'Close');
   return card({id: 'value', title: keyName(params.key, 400), controls: close},
-    version.delete_revision && notice(`Revision ${count(version.delete_revision)} deleted the key. This was its last value.`),
+    version.delete_revision && notice(`The key was deleted at revision ${count(version.delete_revision)}. This was its last value.`),
     !version.missing && facts('inline', [
-      ['Version', count(version.version), version === current && ' (newest)'],
+      ['Version', count(version.version), version === current && ' (latest)'],
       ['Value size', size(version.bytes.length)],
       ['Changed', `revision ${count(version.mod_revision)}`],
       ['Created', `revision ${count(version.create_revision)}`],

@@ -1,11 +1,11 @@
-{{/* The Secret with the key of the backup. Empty: there is none, or no backup or restore needs it. */}}
+{{/* The Secret with the backup encryption key. Empty if there is none, or if no backup or restore needs it. */}}
 {{- define "kvd.backupSecret" -}}
 {{- if or .Values.backup.url (and .Values.restore.enabled .Values.restore.source.url) -}}
 {{- .Values.backup.secretName -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The flags of kvd for the continuous backup and for a restore. */}}
+{{/* kvd's flags for the continuous backup and for a restore. */}}
 {{- define "kvd.backupConfig" -}}
 {{- if .Values.backup.url }}
 backup-url: {{ quote .Values.backup.url }}

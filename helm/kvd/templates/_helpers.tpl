@@ -127,7 +127,7 @@ job="{{ $name }}-peer", namespace="{{ $namespace }}"
 {{- else if .Values.metrics.podMonitor.enabled -}}
 job="{{ $namespace }}/{{ $name }}", namespace="{{ $namespace }}"
 {{- else -}}
-{{- fail "the alerts and the dashboard need the members' metrics: set metrics.serviceMonitor.enabled or metrics.podMonitor.enabled; if Prometheus finds the pods in another way, set metrics.selector" -}}
+{{- fail "the alerts and the dashboard need the members' metrics: set metrics.serviceMonitor.enabled or metrics.podMonitor.enabled; if Prometheus discovers the pods some other way, set metrics.selector" -}}
 {{- end -}}
 {{- end -}}
 

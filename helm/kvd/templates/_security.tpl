@@ -1,4 +1,4 @@
-{{/* The Secret with the certificate of the client port. Empty: no TLS, or the members make the certificate. */}}
+{{/* The Secret with the certificate of the client port. Empty: no TLS, or the members generate the certificate. */}}
 {{- define "kvd.tlsSecret" -}}
 {{- if .Values.tls.client.issuerRef -}}
 {{- include "kvd.fullname" . }}-tls
@@ -37,7 +37,7 @@
 {{- $ns := .Release.Namespace -}}
 {{- range $host := list $name (print $name "-headless") (print "*." $name "-peer") }}
 {{- range list "" (print "." $ns) (print "." $ns ".svc") (print "." $ns ".svc." ($.Values.clusterDomain | default "cluster.local")) }}
-{{- /* Many verifiers refuse a wildcard above a single label. */}}
+{{- /* Many verifiers reject a wildcard above a single label. */}}
 {{- if or . (not (hasPrefix "*" $host)) }}
 - {{ print $host . | quote }}
 {{- end }}
@@ -71,7 +71,7 @@ owner could then reach kvd through a browser. An http:// page must never use a b
 {{- $users := dict -}}
 {{- range $key, $user := .Values.auth.users }}{{ if kindIs "map" $user -}}
 {{- if ne 1 (len (compact (list $user.passwordKey $user.serviceAccount $user.certificate))) -}}
-{{- fail (printf "auth.users.%s needs exactly one way to log in: passwordKey, serviceAccount or certificate" $key) -}}
+{{- fail (printf "auth.users.%s must set exactly one of passwordKey, serviceAccount or certificate" $key) -}}
 {{- end -}}
 {{- $name := $key -}}
 {{- $entry := pick $user "read" "readwrite" "roles" -}}
@@ -82,11 +82,11 @@ owner could then reach kvd through a browser. An http:// page must never use a b
 {{- if not (regexMatch "^([-a-z0-9]+/)?[-.a-z0-9]+$" $account) -}}
 {{- fail (printf "auth.users.%s.serviceAccount=%s must be NAME or NAMESPACE/NAME" $key $account) -}}
 {{- else if not $.Values.auth.serviceAccountAudience -}}
-{{- fail (printf "auth.users.%s.serviceAccount needs auth.serviceAccountAudience, such as kvd" $key) -}}
+{{- fail (printf "auth.users.%s.serviceAccount requires auth.serviceAccountAudience, such as kvd" $key) -}}
 {{- end -}}
 {{- $name = print "system:serviceaccount:" (ternary (replace "/" ":" $account) (print $.Release.Namespace ":" $account) (contains "/" $account)) -}}
 {{- else if not $.Values.tls.client.requireCertificates -}}
-{{- fail (printf "auth.users.%s.certificate needs tls.client.requireCertificates=true" $key) -}}
+{{- fail (printf "auth.users.%s.certificate requires tls.client.requireCertificates=true" $key) -}}
 {{- end -}}
 {{- if eq $name "root" -}}
 {{- fail "auth.users.root: auth.enabled creates this user; choose another name, with roles: [root]" -}}
@@ -98,7 +98,7 @@ owner could then reach kvd through a browser. An http:// page must never use a b
 {{- toYaml $users -}}
 {{- end -}}
 
-{{/* The flags of kvd for the peer secret, TLS and users. */}}
+{{/* kvd's flags for the peer secret, TLS and users. */}}
 {{- define "kvd.securityConfig" -}}
 {{- $name := include "kvd.fullname" . -}}
 {{- if .Values.peer.secretName }}
@@ -173,7 +173,7 @@ missing entry in the events of the pod. The mode is 0440, because kvd warns of w
 {{- if .Values.auth.secretName }}
 {{- include "kvd.secretVolume" (list "root" .Values.auth.secretName "password") }}
 {{- else if .Values.auth.enabled }}
-{{- /* kvd writes root's password here. It must not reach a disk. */}}
+{{- /* kvd writes the root password here. It must not reach a disk. */}}
 - name: root
   emptyDir: {medium: Memory, sizeLimit: 1Mi}
 {{- end }}

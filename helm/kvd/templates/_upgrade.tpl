@@ -51,7 +51,7 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 {{- $kubectl := printf "kubectl -n %s" $root.Release.Namespace -}}
 {{- $label := get $set.spec.selector.matchLabels "app.kubernetes.io/name" -}}
 {{- if ne $label (include "kvd.name" $root) -}}
-  {{- fail (printf "nameOverride: the pods have the label app.kubernetes.io/name=%s, and Kubernetes cannot change that. Nothing was changed. Add --set nameOverride=%s" $label $label) -}}
+  {{- fail (printf "nameOverride: the pods have the label app.kubernetes.io/name=%s, which is immutable. Nothing was changed. Add --set nameOverride=%s" $label $label) -}}
 {{- end -}}
 
 {{- $old := include "kvd.persistenceOf" $set.spec.volumeClaimTemplates -}}
@@ -64,15 +64,15 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
       {{- $own := printf "-l app.kubernetes.io/instance=%s,app.kubernetes.io/name=%s" $root.Release.Name $label -}}
       {{- $pods := printf "  %s delete pod %s --field-selector=status.phase=Pending" $kubectl $own -}}
       {{- $claims := printf `  %s get pvc %s -o 'jsonpath={.items[?(@.status.phase=="Pending")].metadata.name}' |%s    xargs -r %s delete pvc` $kubectl $own "\n" $kubectl -}}
-      {{- fail (printf "persistence.%s: the StatefulSet has %s, and Kubernetes cannot change that. Nothing was changed. Keep that value, or run these commands and repeat the upgrade to change it for new volumes. They keep running pods and all data, and delete only the claims that never got a volume:\n%s --ignore-not-found &&\n%s &&\n%s" $key (toJson $was) $orphan $pods $claims) -}}
+      {{- fail (printf "persistence.%s: the StatefulSet has %s, which is immutable. Nothing was changed. Keep that value, or run these commands and retry the upgrade to change it for new volumes. They keep running pods and all data, and delete only the claims that never got a volume:\n%s --ignore-not-found &&\n%s &&\n%s" $key (toJson $was) $orphan $pods $claims) -}}
     {{- end -}}
   {{- else if lt (include "kvd.bytes" $wanted | int64) (include "kvd.bytes" $was | int64) -}}
-    {{- fail (printf "persistence.size=%s: the volumes have %s, and cannot shrink. Nothing was changed. Set persistence.size=%s" $wanted $was $was) -}}
+    {{- fail (printf "persistence.size=%s: the volumes are %s and cannot shrink. Nothing was changed. Set persistence.size=%s" $wanted $was $was) -}}
   {{- else if ne (include "kvd.bytes" $wanted) (include "kvd.bytes" $was) -}}
     {{- $claims := "" -}}
     {{- range until (max 1 $set.spec.replicas | int) }}{{ $claims = printf "%s data-%s-%d" $claims $name . }}{{ end -}}
     {{- $patch := printf `  %s patch pvc%s -p '{"spec":{"resources":{"requests":{"storage":"%s"}}}}' &&` $kubectl $claims $wanted -}}
-    {{- fail (printf "persistence.size=%s: the volumes have %s, and Helm cannot resize them. Nothing was changed. To keep the size, set persistence.size=%s. To grow the volumes, run these commands and repeat the upgrade; the pods keep running:\n%s\n%s" $wanted $was $was $patch $orphan) -}}
+    {{- fail (printf "persistence.size=%s: the volumes are %s, and Helm cannot resize them. Nothing was changed. To keep the size, set persistence.size=%s. To grow the volumes, run these commands and retry the upgrade; the pods keep running:\n%s\n%s" $wanted $was $was $patch $orphan) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -8,7 +8,7 @@
 {{- $flags := include "kvd.flags" . | fromYaml -}}
 {{- $maxVoters := get $flags "max-voters" | default 7 | int64 -}}
 {{- if and (gt (int64 $v.replicaCount) $maxVoters) (not (get $flags "standby-learners")) -}}
-{{- fail (printf "replicaCount=%d is more than config.max-voters=%d; increase that, or set config.standby-learners=true to run the surplus members without a vote" (int64 $v.replicaCount) $maxVoters) -}}
+{{- fail (printf "replicaCount=%d exceeds config.max-voters=%d; increase it, or set config.standby-learners=true to run the extra members as non-voting standbys" (int64 $v.replicaCount) $maxVoters) -}}
 {{- end -}}
 {{- $heartbeat := get $flags "heartbeat-interval" | default 100 | int64 -}}
 {{- $election := get $flags "election-timeout" | default 1000 | int64 -}}
@@ -27,15 +27,15 @@
 {{- end -}}
 {{- $quota := get $flags "quota-backend-bytes" | int64 -}}
 {{- if and $quota $v.persistence.enabled (gt (add (mul 2 $quota) 1073741824) (include "kvd.bytes" $v.persistence.size | int64)) -}}
-{{- fail (printf "config.quota-backend-bytes=%d needs a volume of at least twice that size plus 1Gi, but persistence.size=%v; increase the volume or reduce the quota" $quota $v.persistence.size) -}}
+{{- fail (printf "config.quota-backend-bytes=%d requires a volume of at least twice that size plus 1Gi, but persistence.size=%v; increase the volume or reduce the quota" $quota $v.persistence.size) -}}
 {{- end -}}
 {{- if and (eq (get $flags "bootstrap-on-total-loss") "restore") (not $v.backup.url) -}}
-{{- fail "config.bootstrap-on-total-loss=restore needs backup.url; set it, or choose halt" -}}
+{{- fail "config.bootstrap-on-total-loss=restore requires backup.url; set it, or choose halt" -}}
 {{- end -}}
 {{- $before := "" -}}
 {{- range $prefix, $limits := $v.quotas }}{{ if $limits -}}
 {{- if or (not $prefix) (gt (len $prefix) 256) -}}
-{{- fail (printf "quotas: the prefix %q must have 1 to 256 bytes" $prefix) -}}
+{{- fail (printf "quotas: the prefix %q must be 1 to 256 bytes long" $prefix) -}}
 {{- end -}}
 {{- if and $before (hasPrefix $before $prefix) -}}
 {{- fail (printf "quotas: the prefixes %s and %s overlap; remove one of them" $before $prefix) -}}
@@ -46,23 +46,23 @@
 {{- fail "restore.source.upload and restore.source.pvc.claim are both set; remove one of them" -}}
 {{- end -}}
 {{- if and $v.restore.enabled $v.restore.source.upload (ne (int64 $v.restore.bumpRevision) 1000000000) -}}
-{{- fail "restore.bumpRevision has no effect with restore.source.upload; remove it, and give --bump-revision to \"kvctl snapshot restore\"" -}}
+{{- fail "restore.bumpRevision has no effect with restore.source.upload; remove it, and pass --bump-revision to \"kvctl snapshot restore\"" -}}
 {{- end -}}
 {{- if and $v.restore.enabled (not $v.restore.source.upload) (not $v.restore.source.url) (not (and $v.restore.source.pvc.claim $v.restore.source.pvc.file)) -}}
-{{- fail "restore.enabled=true needs restore.source.pvc.claim, a PersistentVolumeClaim, and restore.source.pvc.file, the path of the backup in it; or set restore.source.url, or restore.source.upload=true" -}}
+{{- fail "restore.enabled=true requires a source; set restore.source.url, restore.source.upload=true, or both restore.source.pvc.claim (a PersistentVolumeClaim) and restore.source.pvc.file (the backup's path on it)" -}}
 {{- end -}}
 {{- $source := ternary $v.restore.source dict $v.restore.enabled -}}
 {{- if and $source.url (or $source.upload $v.restore.source.pvc.claim) -}}
-{{- fail "restore.source.url excludes restore.source.upload and restore.source.pvc.claim; keep only one source" -}}
+{{- fail "restore.source.url cannot be combined with restore.source.upload or restore.source.pvc.claim; keep only one source" -}}
 {{- end -}}
 {{- if and (or $source.clusterId $source.time (int64 $source.revision)) (not $source.url) -}}
-{{- fail "restore.source.clusterId, time and revision need restore.source.url; remove them to restore a file" -}}
+{{- fail "restore.source.clusterId, time and revision require restore.source.url; remove them to restore a file" -}}
 {{- end -}}
 {{- if and $source.time (int64 $source.revision) -}}
 {{- fail "restore.source.time and restore.source.revision are both set; remove one of them" -}}
 {{- end -}}
 {{- if and $v.backup.privateCa (not $v.backup.secretName) -}}
-{{- fail "backup.privateCa=true needs backup.secretName, a Secret with the entry \"ca.crt\"" -}}
+{{- fail "backup.privateCa=true requires backup.secretName to name a Secret that contains \"ca.crt\"" -}}
 {{- end -}}
 {{- range $key, $url := dict "backup.url" $v.backup.url "restore.source.url" ($source.url | default "") -}}
 {{- $mounted := false -}}
@@ -70,60 +70,60 @@
 {{- $mounted = or $mounted (hasPrefix (printf "file://%s/" (clean .mountPath)) (print $url "/")) -}}
 {{- end -}}
 {{- if and (hasPrefix "file:" $url) (not $mounted) -}}
-{{- fail (printf "%s=%s needs a volume that all pods share; add it to extraVolumes and extraVolumeMounts" $key $url) -}}
+{{- fail (printf "%s=%s requires a volume that all pods share; add it to extraVolumes and extraVolumeMounts" $key $url) -}}
 {{- end -}}
 {{- end -}}
 {{- if or (eq $v.peer.secretName (print $name "-peer")) (eq $v.auth.secretName (print $name "-root")) -}}
-{{- fail (printf "the Secrets %s-peer and %s-root belong to the chart; use another name in peer.secretName and auth.secretName" $name $name) -}}
+{{- fail (printf "the Secrets %s-peer and %s-root are managed by the chart; use a different name in peer.secretName and auth.secretName" $name $name) -}}
 {{- end -}}
 {{- if and $v.tls.client.secretName $v.tls.client.issuerRef -}}
 {{- fail "tls.client.secretName and tls.client.issuerRef are both set; set one of them to an empty value" -}}
 {{- end -}}
 {{- if and $v.tls.client.generate (include "kvd.tlsSecret" .) -}}
-{{- fail "tls.client.generate excludes tls.client.secretName and tls.client.issuerRef; keep only one source of the certificate" -}}
+{{- fail "tls.client.generate cannot be combined with tls.client.secretName or tls.client.issuerRef; keep only one source for the certificate" -}}
 {{- end -}}
 {{- if and $v.tls.client.extraDnsNames (not $v.tls.client.issuerRef) (not $v.tls.client.generate) -}}
-{{- fail "tls.client.extraDnsNames needs tls.client.issuerRef or tls.client.generate; otherwise put the names into your own certificate" -}}
+{{- fail "tls.client.extraDnsNames requires tls.client.issuerRef or tls.client.generate; otherwise add the names to your own certificate" -}}
 {{- end -}}
 {{- if and $v.tls.client.requireCertificates (not (include "kvd.tlsSecret" .)) -}}
-{{- fail "tls.client.requireCertificates needs a CA of yours, which also signs for the clients; set tls.client.secretName or tls.client.issuerRef" -}}
+{{- fail "tls.client.requireCertificates requires your own CA, which also signs the client certificates; set tls.client.secretName or tls.client.issuerRef" -}}
 {{- end -}}
 {{- if and (or $v.tls.client.allowPlaintext $v.auth.serviceAccountAudience) (not (include "kvd.tls" .)) -}}
-{{- fail "tls.client.allowPlaintext and auth.serviceAccountAudience need TLS; set tls.client.generate=true, tls.client.secretName or tls.client.issuerRef" -}}
+{{- fail "tls.client.allowPlaintext and auth.serviceAccountAudience require TLS; set tls.client.generate=true, tls.client.secretName or tls.client.issuerRef" -}}
 {{- end -}}
 {{- if and $v.tls.client.allowPlaintext (or $v.tls.client.requireCertificates $v.auth.serviceAccountAudience) -}}
-{{- fail "tls.client.allowPlaintext excludes tls.client.requireCertificates and auth.serviceAccountAudience; first move all clients to TLS, and set it to false" -}}
+{{- fail "tls.client.allowPlaintext cannot be combined with tls.client.requireCertificates or auth.serviceAccountAudience; move all clients to TLS first, then set it to false" -}}
 {{- end -}}
 {{- if and $v.auth.secretName (not $v.auth.enabled) -}}
-{{- fail "auth.secretName needs auth.enabled=true" -}}
+{{- fail "auth.secretName requires auth.enabled=true" -}}
 {{- end -}}
 {{- if and (ne $v.service.type "ClusterIP") (not (include "kvd.authenticates" .)) (not $v.service.allowUnauthenticated) -}}
-{{- fail (printf "service.type=%s would let clients outside Kubernetes read and change every key without a login; set auth.enabled=true, or accept that with service.allowUnauthenticated=true" $v.service.type) -}}
+{{- fail (printf "service.type=%s would let clients outside Kubernetes read and change every key without authentication; set auth.enabled=true, or accept the risk with service.allowUnauthenticated=true" $v.service.type) -}}
 {{- end -}}
 {{- if and (or $v.service.nodePort $v.service.externalTrafficPolicy) (eq $v.service.type "ClusterIP") -}}
-{{- fail "service.nodePort and service.externalTrafficPolicy need service.type=NodePort or LoadBalancer" -}}
+{{- fail "service.nodePort and service.externalTrafficPolicy require service.type=NodePort or LoadBalancer" -}}
 {{- end -}}
 {{- if and (or $v.service.loadBalancerSourceRanges $v.service.loadBalancerClass) (ne $v.service.type "LoadBalancer") -}}
-{{- fail "service.loadBalancerSourceRanges and service.loadBalancerClass need service.type=LoadBalancer" -}}
+{{- fail "service.loadBalancerSourceRanges and service.loadBalancerClass require service.type=LoadBalancer" -}}
 {{- end -}}
 {{- $force := $v.recovery.forceNewCluster -}}
 {{- if ne (empty $force.pod) (empty $force.cluster) -}}
-{{- fail "recovery.forceNewCluster needs both pod and cluster; \"kvctl recover plan\" prints them" -}}
+{{- fail "recovery.forceNewCluster requires both pod and cluster; \"kvctl recover plan\" prints them" -}}
 {{- end -}}
 {{- if and $force.pod (not (regexMatch (printf "^%s-[0-9]+$" $name) $force.pod)) -}}
 {{- fail (printf "recovery.forceNewCluster.pod=%s is not a pod of this StatefulSet; its pods are %s-0, %s-1 and so on" $force.pod $name $name) -}}
 {{- end -}}
 {{- if and $force.pod $v.restore.enabled -}}
-{{- fail "restore.enabled and recovery.forceNewCluster exclude each other: recover either from a backup or from a surviving volume; remove one of them" -}}
+{{- fail "restore.enabled and recovery.forceNewCluster are mutually exclusive; recover either from a backup or from a surviving volume" -}}
 {{- end -}}
 {{- $owned := include "kvd.ownedSettings" . | fromYaml -}}
 {{- $free := include "kvd.freeSettings" . | fromYamlArray -}}
 {{- $removed := include "kvd.removedValues" . | fromYaml -}}
 {{- range $key, $_ := $v.config -}}
 {{- if hasKey $owned $key -}}
-{{- fail (printf "config.%s: %s" $key (ternary "the chart sets this flag itself; remove it" (printf "set %s instead" (get $owned $key)) (eq (get $owned $key) ""))) -}}
+{{- fail (printf "config.%s: %s" $key (ternary "this flag is managed by the chart; remove it" (printf "set %s instead" (get $owned $key)) (eq (get $owned $key) ""))) -}}
 {{- else if not (or (has $key $free) (hasKey $removed (print "config." $key))) -}}
-{{- fail (printf "config.%s: kvd has no such flag; config can set: %s" $key (join ", " $free)) -}}
+{{- fail (printf "config.%s: unknown kvd flag; valid flags are: %s" $key (join ", " $free)) -}}
 {{- end -}}
 {{- end -}}
 {{- $retention := get $flags "auto-compaction-retention" | toJson | trimAll "\"" -}}
@@ -135,15 +135,15 @@
 {{- end -}}
 {{- range $v.extraEnv -}}
 {{- if hasPrefix "KVD_" .name -}}
-{{- fail (printf "extraEnv: %s would override settings that the chart has checked; use the chart's value, or config" .name) -}}
+{{- fail (printf "extraEnv: %s would override settings that the chart has validated; set the corresponding chart value or config flag instead" .name) -}}
 {{- end -}}
 {{- end -}}
 {{- range $key := list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" -}}
 {{- if or (hasKey $v.commonLabels $key) (hasKey $v.podLabels $key) -}}
-{{- fail (printf "the label %s is reserved for the selector of the StatefulSet; remove it from commonLabels and podLabels" $key) -}}
+{{- fail (printf "the label %s is reserved for the StatefulSet's selector; remove it from commonLabels and podLabels" $key) -}}
 {{- end -}}
 {{- end -}}
 {{- if and $v.rbac.create (not $v.serviceAccount.create) (not $v.serviceAccount.name) -}}
-{{- fail "serviceAccount.create=false would give the permissions of the members to the default account of the namespace; set serviceAccount.name" -}}
+{{- fail "serviceAccount.create=false would grant kvd's permissions to the namespace's default ServiceAccount; set serviceAccount.name" -}}
 {{- end -}}
 {{- end -}}

@@ -1,4 +1,4 @@
-# Settings that members read again while they run. Changes reach them within two minutes, without a
+# Settings that members reload while they are running. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
 kind: ConfigMap
@@ -8,7 +8,7 @@ data:
   kvd.yaml: |
     {{- include "kvd.runtimeConfig" . | nindent 4 }}
 {{- $users := include "kvd.users" . }}
-{{- /* Without this ConfigMap the users stay, as the login does after a rollback of auth.enabled. */}}
+{{- /* Without this ConfigMap the users remain, just as authentication stays on after a rollback of auth.enabled. */}}
 {{- if or .Values.auth.enabled (ne $users "{}") }}
 ---
 # The declared users. Changes reach the members within two minutes, without a restart.

@@ -38,8 +38,8 @@ spec:
       {{- end }}
 {{- if not .Values.networkPolicy.allowClientsFrom }}
 ---
-# Opens the client port of the pods that require TLS and a login. Their label decides, and not the
-# values, because pods of several revisions may run.
+# Opens the client port of the pods that require TLS and authentication. This goes by the pod's label
+# rather than the values, because pods of several revisions may be running.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

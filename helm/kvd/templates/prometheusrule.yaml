@@ -5,7 +5,7 @@
 {{- $rules := (first (fromYaml $text).groups).rules }}
 {{- range $settings.disabled }}
 {{- if not (contains (printf "alert: %s\n" .) $text) }}
-{{- fail (printf "metrics.prometheusRule.disabled: there is no alert %s; docs/operate/troubleshooting.md lists them" .) }}
+{{- fail (printf "metrics.prometheusRule.disabled: unknown alert %s; see docs/operate/troubleshooting.md for the list" .) }}
 {{- end }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1

@@ -632,7 +632,7 @@ def test_every_flag_of_kvd_can_be_set_in_one_place():
         try:
             objects = render({"config": {flag: value}})
         except Refused as refused:
-            advice = f"config.{flag}: (set [a-zA-Z. ]+ instead|the chart sets this flag itself)"
+            advice = f"config.{flag}: (set [a-zA-Z. ]+ instead|this flag is managed by the chart)"
             assert re.search(advice, str(refused)), flag
             continue
         assert flag not in defaults or flag in examples or flag == "cors", flag

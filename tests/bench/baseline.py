@@ -2,7 +2,7 @@
 
 Each round measures both programs with new clusters, and the order alternates. A ratio compares the two runs of one
 round, because the speed of a machine drifts. Part "keys": gets, puts and memory with values of 256 B.
-Part "kubernetes": the updates of tests/bench/kubernetes_load.h. Part "idle": the memory some time after the part keys.
+Part "kubernetes": the updates of tests/bench/kubernetes_load.h. Part "idle": the memory some time after the keys part.
 """
 
 import argparse
@@ -44,11 +44,11 @@ def keys_part(store, options):
     rows = {"memory after the fill, MB": store.memory_mb()}
     store.settle()
     wide = ["--conns=100", "--streams=10"]
-    rows["linearizable gets a second, 100 x 10"] = load("range", *wide)["per_second"]
+    rows["linearizable gets per second, 100 x 10"] = load("range", *wide)["per_second"]
     for rate in (500, 4000):
         rows |= steady_rows("puts", rate, load("put", "--conns=10", "--streams=100", f"--rate={rate}"))
     # This load comes last, because it leaves more data and more background work in a faster store.
-    rows["puts a second, 100 x 10"] = load("put", *wide)["per_second"]
+    rows["puts per second, 100 x 10"] = load("put", *wide)["per_second"]
     return rows | {"memory after all loads, MB": store.memory_mb()}
 
 
@@ -104,27 +104,27 @@ def parse_options():
     def add(name, text, **more):
         parser.add_argument(name, help=text + (" (default: %(default)s)" if more.get("default") else ""), **more)
 
-    add("--baseline", "the older program", metavar="OLD_KVD", required=True)
-    add("--kvd", "the program to measure", default=BIN / "kvd")
+    add("--baseline", "the older kvd binary", metavar="OLD_KVD", required=True)
+    add("--kvd", "the kvd binary to measure", default=BIN / "kvd")
     add("--etcd", "also measure the etcd of KVD_ETCD or PATH", action="store_true")
     add("--production", PRODUCTION_HELP, action="store_true")
     add("--kvd-flag", "a flag for both programs, for example --kvd-flag=--busy-poll=false", action="append", default=[])
     add("--parts", "what to measure", nargs="+", choices=PARTS, default=PARTS)
     add("--rounds", "interleaved rounds", type=int, default=5)
     add("--seconds", "duration of each load; that of Kubernetes takes twice as long", type=float, default=4)
-    add("--keys", "keys in the part keys", type=int, default=100_000)
-    add("--nodes", "nodes in the part kubernetes", type=int, default=10_000)
-    add("--compact-every", "seconds between compactions in the part kubernetes", type=float)
+    add("--keys", "keys in the keys part", type=int, default=100_000)
+    add("--nodes", "nodes in the kubernetes part", type=int, default=10_000)
+    add("--compact-every", "seconds between compactions in the kubernetes part", type=float)
     add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped")
     add("--settle", "longest wait for idle members after a fill, in seconds", type=float, default=10)
     add("--idle", "seconds until memory is measured again", type=float, default=45)
-    add("--dir", "parent of the data directories (default: temp folder)")
+    add("--dir", "parent of the data directories (default: a temporary directory)")
     add("--json", "file for all results", type=pathlib.Path, default="build/baseline.json")
     options = parser.parse_args()
     if "idle" in options.parts and "keys" not in options.parts:
-        parser.error("the part idle needs the part keys")
+        parser.error("the idle part needs the keys part")
     if options.etcd and not find_etcd():
-        parser.error("no etcd binary found; KVD_ETCD can name one")
+        parser.error("no etcd binary found; set KVD_ETCD to its path")
     return options
 
 

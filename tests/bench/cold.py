@@ -208,15 +208,15 @@ def main():
     add("--members", type=int, default=1, help="members of each cluster (default: %(default)s)")
     add("--mib", type=int, default=512, help="memory limit of each member (default: %(default)s)")
     add("--delay", type=float, default=1, help="delay of a read in milliseconds (default: %(default)s)")
-    add("--kvd", default=BIN / "kvd", help="the program to measure")
+    add("--kvd", default=BIN / "kvd", help="the kvd binary to measure")
     add("--baseline", metavar="OLD_KVD", help="also measure an older kvd")
     add("--only-kvd", action="store_true", help="don't measure etcd")
-    add("--dir", help="parent of the data directories (default: temp folder)")
+    add("--dir", help="parent of the data directories (default: a temporary directory)")
     options = parser.parse_args()
     if unknown := set(options.rows) - set(ROWS):
-        parser.error(f"there is no row {unknown.pop()}; choose from {', '.join(ROWS)}")
+        parser.error(f"unknown row {unknown.pop()}; choose from {', '.join(ROWS)}")
     if os.geteuid() != 0:
-        parser.error("limiting the members' memory needs root")
+        parser.error("limiting the members' memory requires root")
     wanted = {"kvd": True, "baseline": options.baseline, "etcd": find_etcd() and not options.only_kvd}
     names = [name for name in wanted if wanted[name]]
     results = collections.defaultdict(lambda: collections.defaultdict(list))

@@ -384,7 +384,7 @@ def main():
         "--tls", action="store_true", help="measure puts and gets without and with TLS on both ports instead"
     )
     kind.add_argument(
-        "--users", action="store_true", help="measure kvd's processor time per get without and with users instead"
+        "--users", action="store_true", help="measure kvd's CPU time per get without and with users instead"
     )
     kind.add_argument(
         "--native", action="store_true", help="measure kvd's puts and gets through the etcd API and kvd.v1 instead"
@@ -411,7 +411,7 @@ def main():
         metavar="FLAG",
         help="a flag for kvd, for example --kvd-flag=--busy-poll=false",
     )
-    parser.add_argument("--dir", default=None, help="parent of the data directories (default: temp folder)")
+    parser.add_argument("--dir", default=None, help="parent of the data directories (default: a temporary directory)")
     parser.add_argument("--json", default=None, help="write all results to this file")
     options = parser.parse_args()
     if options.production and (options.tls or options.users):
@@ -421,7 +421,7 @@ def main():
 
     etcd = None if options.only_kvd else find_etcd()
     if etcd is None and not options.only_kvd:
-        print("no etcd binary found, measuring kvd alone; KVD_ETCD can name one", file=sys.stderr)
+        print("no etcd binary found, measuring kvd alone; set KVD_ETCD to its path", file=sys.stderr)
     kinds = [("kvd", str(BIN / "kvd"))] + ([("etcd", etcd)] if etcd else [])
     rounds = []
     try:
@@ -441,8 +441,7 @@ def report_cost(rounds):
             if feature:
                 rate, cpu = (statistics.median(r[kind][name][n] / r[kind][plain][n] for r in rounds) for n in (0, 1))
                 print(
-                    f"{kind}, {plain}: with {feature}, {rate:.1%} of the rate and {cpu:.1%} of the "
-                    "processor time per request"
+                    f"{kind}, {plain}: with {feature}, {rate:.1%} of the rate and {cpu:.1%} of the CPU time per request"
                 )
 
 

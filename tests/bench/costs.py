@@ -2,7 +2,7 @@
 
 Usage: costs.py FOLDER [FLAG_OF_KVD...]. The profiles stay in FOLDER, for callgrind_annotate.
 
-A figure is the sum of a leader and a follower, with TLS and a login. It leaves out the kernel.
+A figure is the sum of a leader and a follower, with TLS and authentication. It excludes the kernel.
 These measures keep the speed of the machine out of it:
 
 - One client waits for each response and each event, so requests form no batches.

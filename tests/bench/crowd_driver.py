@@ -25,17 +25,17 @@ SPARE_KIB = 1 << 20  # A program ends if the machine has less memory left.
 def add_options(parser):
     add = parser.add_argument
     add("--stores", nargs="+", choices=["kvd", "etcd"], default=["kvd", "etcd"], help="default: both, if etcd is found")
-    add("--kvd", default=BIN / "kvd", help="the program to measure")
+    add("--kvd", default=BIN / "kvd", help="the kvd binary to measure")
     add("--kvd-flag", action="append", default=[], help="a flag for kvd, for example --kvd-flag=--busy-poll=false")
     add("--memory", type=int, default=CHART_MEMORY_MIB, help="kvd's limit in MiB; 0 for none (default: the chart's)")
     add("--patience", type=float, default=60, help="deadline of each measurement, in seconds (default: %(default)s)")
     add("--logs", type=pathlib.Path, help="folder that gets a copy of the members' logs")
-    add("--dir", help="parent of the data directories (default: temp folder)")
+    add("--dir", help="parent of the data directories (default: a temporary directory)")
 
 
 def build_crowd():
     if not shutil.which("go"):
-        sys.exit("this benchmark needs go in PATH")
+        sys.exit("this benchmark requires Go in PATH")
     subprocess.run(["go", "build", "-buildvcs=false", "-o", CROWD], cwd=ROOT / "tests/bench/crowd", check=True)
 
 
@@ -43,7 +43,7 @@ def set_up(options):
     """Builds the Go program, and drops the options that this machine cannot meet."""
     build_crowd()
     if "etcd" in options.stores and not find_etcd():
-        print("no etcd binary found, so it is not measured; KVD_ETCD can name one", file=sys.stderr)
+        print("no etcd binary found, skipping etcd; set KVD_ETCD to its path", file=sys.stderr)
         options.stores.remove("etcd")
     if options.memory and subprocess.run([*container(options.memory), "true"]).returncode != 0:
         options.memory = 0
@@ -134,7 +134,7 @@ class Driver:
             os.kill(process.pid, first_signal)
         deadline = time.monotonic() + 30
         for process in processes:
-            # WNOWAIT keeps the process in /proc, which has its processor time.
+            # WNOWAIT keeps the process in /proc, which has its CPU time.
             while not os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG):
                 if time.monotonic() > deadline:
                     os.kill(process.pid, signal.SIGKILL)

@@ -1,6 +1,6 @@
-"""Runs short honest programs with many clients against kvd and etcd. Each gets a new cluster.
+"""Runs short, well-behaved programs with many clients against kvd and etcd. Each gets a new cluster.
 
-The programs are in tests/bench/crowd, and use etcd's Go client at its default settings. Processor time is the sum
+The programs are in tests/bench/crowd, and use etcd's Go client at its default settings. CPU time is the sum
 of all members, and memory is the peak of the largest one. The exit status is 1 if a program gets errors from kvd
 but none from etcd, or if kvd exceeds its memory limit. The exceptions are the requests beyond the limits for one
 request in docs/reference/limits.md.
@@ -49,7 +49,7 @@ def measure(program, kind, options, rows):
     with new_cluster(kind, options, **program["cluster"]) as servers:
         finished = drive(servers, options, name, [f"--scale={options.scale}"], on_report)
     if not finished:
-        add_row(f"`{name}`", kind, *["-"] * 5, "the program has ended early")
+        add_row(f"`{name}`", kind, *["-"] * 5, "the program exited early")
     return finished and not failures
 
 
@@ -78,7 +78,7 @@ def main():
     print_table(HEAD, rows)
     print(f"\n{describe_limit(options.memory)}")
     if missed:
-        sys.exit("kvd has not served: " + " ".join(missed))
+        sys.exit("kvd failed these programs: " + " ".join(missed))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Measures what clients notice of one sick member of three, for kvd and etcd. Takes about five minutes.
+"""Measures how one degraded member out of three affects clients, for kvd and etcd. Takes about five minutes.
 
-Prints the table of docs/design/performance.md, and plots latency over time. Exits with 1 if kvd misses a target.
+Prints the table in docs/design/performance.md and plots latency over time. Exits with 1 if kvd misses a target.
 """
 
 import argparse
@@ -22,14 +22,14 @@ from servers import PRODUCTION_HELP, Servers, find_etcd, with_range
 from timed_client import Client, Sample, await_leader, await_ready, milliseconds, print_table
 
 FAULTS = {
-    "slow-leader": "the leader's syncs take 300 ms",
-    "slow-follower": "a follower's syncs take 300 ms",
-    "hanging-leader": "the leader's syncs hang",
-    "starved-leader": "the leader runs 20 ms of every 320",
-    "killed-leader": "`kill -9` of the leader; 50 writers, round trips of 20 ms",
+    "slow-leader": "Leader's fsync takes 300 ms",
+    "slow-follower": "Follower's fsync takes 300 ms",
+    "hanging-leader": "Leader's fsync hangs",
+    "starved-leader": "Leader runs for 20 ms in every 320 ms",
+    "killed-leader": "`kill -9` of the leader, with 50 writers and 20 ms round trips",
 }
-CLIENTS = {"healthy": "the healthy members", "sick": "the sick member", "follower": "a follower"}
-HEALTHY_SECONDS, SICK_SECONDS = 5, 20
+CLIENTS = {"healthy": "Healthy members", "sick": "Degraded member", "follower": "A follower"}
+HEALTHY_SECONDS, FAULT_SECONDS = 5, 20
 PERIOD = 0.05  # Seconds between the puts of a client.
 WRITERS = 50
 
@@ -74,7 +74,7 @@ def since(begin, samples):
     return [Sample(round(sent - begin, 4), round(took, 3), ok) for sent, took, ok in samples]
 
 
-def measure_sickness(fault, kind, program, folder, production):
+def measure_degradation(fault, kind, program, folder, production):
     """Returns {clients: {"puts": samples, "gets": samples}}. The fault begins at the time 0."""
     with (
         concurrent.futures.ThreadPoolExecutor(3) as pool,
@@ -84,12 +84,12 @@ def measure_sickness(fault, kind, program, folder, production):
         leader = await_leader(servers)
         victim = (leader + 1) % 3 if fault == "slow-follower" else leader
         begin = time.monotonic() + 1 + HEALTHY_SECONDS  # The first second is a warm-up.
-        end = begin + SICK_SECONDS
+        end = begin + FAULT_SECONDS
         # The clients take turns, so that they do not wait for Python's lock.
         loads = [pool.submit(put_and_get, Client(servers, n), begin + PERIOD * n / 3, end) for n in range(3)]
         sleep_until(begin)
         if await_leader(servers) != leader:
-            sys.exit(f"{kind} changed its leader before the fault; repeat the run on an idle machine")
+            sys.exit(f"{kind} changed its leader before the fault; rerun on an idle machine")
         if fault == "starved-leader":
             starve(servers.processes[victim], end)
         else:
@@ -125,7 +125,7 @@ def measure_kill(kind, program, folder, production):
         loads = [pool.submit(write_new_keys, Client(servers, follower), n, begin + 4) for n in range(WRITERS)]
         sleep_until(begin)
         if await_leader(servers) != leader:
-            sys.exit(f"{kind} changed its leader before the fault; repeat the run on an idle machine")
+            sys.exit(f"{kind} changed its leader before the fault; rerun on an idle machine")
         servers.kill(leader)
         puts = {key: put for load in loads for key, put in load.result().items()}
         stored = Client(servers, follower).call("KV/Range", key="w/", range_end="w0", keys_only=True)
@@ -153,10 +153,10 @@ def slowdown(start, end, factor):
         if mean is None:
             return "no put", False
         failed = sum(not ok for sent, _, ok in load["puts"] if start <= sent < end)
-        text = f"{milliseconds(mean)} ({mean / healthy:.{int(mean < 10 * healthy)}f}×)"
+        text = f"{milliseconds(mean)} ({mean / healthy:.{int(mean < 10 * healthy)}f}x)"
         return text + (f", {failed} failed" if failed else ""), mean <= factor * healthy and not failed
 
-    return f"put, {start} to {end} s", f"at most {factor}×", figure
+    return f"Put, {start} to {end} s", f"At most {factor}x", figure
 
 
 def errors(load):
@@ -175,11 +175,11 @@ ROWS = [
     ("slow-leader", "healthy", *slowdown(10, 20, 3)),
     ("slow-leader", "sick", *slowdown(10, 20, 10)),
     ("slow-follower", "sick", *slowdown(10, 20, 10)),
-    ("hanging-leader", "healthy", "errors", "none", errors),
-    ("hanging-leader", "healthy", "longest wait", "at most 500 ms", longest_wait),
+    ("hanging-leader", "healthy", "Errors", "None", errors),
+    ("hanging-leader", "healthy", "Longest wait", "At most 500 ms", longest_wait),
     ("starved-leader", "healthy", *slowdown(10, 20, 3)),
-    ("killed-leader", "follower", "errors", "none", errors),
-    ("killed-leader", "follower", "puts lost or applied twice", "none", lambda it: (str(it["wrong"]), not it["wrong"])),
+    ("killed-leader", "follower", "Errors", "None", errors),
+    ("killed-leader", "follower", "Puts lost or applied twice", "None", lambda it: (str(it["wrong"]), not it["wrong"])),
 ]
 
 
@@ -192,11 +192,11 @@ def report(results):
         cells = {store: figure(loads[clients]) for store, loads in results[fault].items()}
         (kvd, met), (etcd, _) = (cells.get(store, ("not measured", True)) for store in ("kvd", "etcd"))
         if not met:
-            missed.append(f"{fault}, clients of {CLIENTS[clients]}: {name}")
+            missed.append(f"{fault}, {CLIENTS[clients].lower()}: {name}")
             target += ": **missed**"
         rows.append(["" if fault == previous else FAULTS[fault], CLIENTS[clients], name, kvd, etcd, target])
         previous = fault
-    print_table(["fault", "clients of", "figure", "kvd", "etcd", "kvd's target"], rows)
+    print_table(["Fault", "Clients of", "Metric", "kvd", "etcd", "kvd's target"], rows)
     return missed
 
 
@@ -206,21 +206,21 @@ def report_ranges(rounds):
     for fault, stores in rounds[0].items():
         for store, loads in stores.items():
             for clients in loads:
-                means = [mean_put(results[fault][store][clients], 0, SICK_SECONDS) or math.inf for results in rounds]
+                means = [mean_put(results[fault][store][clients], 0, FAULT_SECONDS) or math.inf for results in rounds]
                 rows.append([FAULTS[fault], CLIENTS[clients], store, with_range(means)])
-    print_table(["fault", "clients of", "store", "put during the fault, ms: median [min..max]"], sorted(rows))
+    print_table(["Fault", "Clients of", "Store", "Put during the fault, ms: median [min..max]"], sorted(rows))
 
 
 def panels_of(results):
     def curve(load):
-        starts = [half / 2 for half in range(-2 * HEALTHY_SECONDS, 2 * SICK_SECONDS)]
+        starts = [half / 2 for half in range(-2 * HEALTHY_SECONDS, 2 * FAULT_SECONDS)]
         # The last point before the fault must not include a put that the fault has caught.
         means = [(start + 0.25, mean_put(load, start, start + 0.5 - PERIOD * (start == -0.5))) for start in starts]
-        failures = [(sent, took) for sent, took, ok in load["puts"] + load["gets"] if not ok and sent < SICK_SECONDS]
+        failures = [(sent, took) for sent, took, ok in load["puts"] + load["gets"] if not ok and sent < FAULT_SECONDS]
         return [point for point in means if point[1]], failures
 
     return {
-        (FAULTS[fault].capitalize(), f"clients of {CLIENTS[clients]}"): {
+        (FAULTS[fault], f"Clients of the {CLIENTS[clients].lower()}"): {
             store: curve(loads[clients]) for store, loads in results[fault].items()
         }
         for fault, clients in itertools.product(FAULTS, ("healthy", "sick"))
@@ -236,15 +236,15 @@ def parse_options():
     add("--stores", nargs="+", choices=["kvd", "etcd"], default=["kvd", "etcd"], help="default: both, if etcd is found")
     add("--production", action="store_true", help=PRODUCTION_HELP)
     add("--rounds", type=int, default=1, help="interleaved rounds; the JSON file and the plot have the last one")
-    add("--kvd", default=BIN / "kvd", help="the program to measure")
-    add("--dir", help="parent of the data directories (default: temp folder)")
+    add("--kvd", default=BIN / "kvd", help="the kvd binary to measure")
+    add("--dir", help="parent of the data directories (default: a temporary directory)")
     add("--json", type=pathlib.Path, default="build/faults.json", help="file for all results (default: %(default)s)")
     add("--svg", type=pathlib.Path, default="build/faults.svg", help="file for the plot (default: %(default)s)")
     add(
         "--report",
         type=pathlib.Path,
         nargs="+",
-        help="measure nothing; report these JSON files, of which later ones win",
+        help="report these JSON files instead of measuring; later files take precedence",
     )
     return parser.parse_args()
 
@@ -252,13 +252,13 @@ def parse_options():
 def measure(options, number):
     programs = {"kvd": options.kvd, "etcd": find_etcd()}
     if "etcd" in options.stores and not programs["etcd"]:
-        print("no etcd binary found, so it is not measured; KVD_ETCD can name one", file=sys.stderr)
+        print("no etcd binary found, skipping etcd; set KVD_ETCD to its path", file=sys.stderr)
         options.stores.remove("etcd")
     results = {}
     for fault, kind in itertools.product(options.only, options.stores[:: -1 if number % 2 else 1]):
         print(f"{time.strftime('%T')} {fault}, {kind}", file=sys.stderr)
         store = (kind, programs[kind], options.dir, options.production)
-        result = measure_kill(*store) if fault == "killed-leader" else measure_sickness(fault, *store)
+        result = measure_kill(*store) if fault == "killed-leader" else measure_degradation(fault, *store)
         results.setdefault(fault, {})[kind] = result
         options.json.write_text(json.dumps(results))
     return results
@@ -276,10 +276,10 @@ def main():
     if len(rounds) > 1:
         report_ranges(rounds)
     if panels := panels_of(results):
-        options.svg.write_text(timeline_plot(panels, -HEALTHY_SECONDS, SICK_SECONDS))
+        options.svg.write_text(timeline_plot(panels, -HEALTHY_SECONDS, FAULT_SECONDS))
         print(f"\nthe plot is in {options.svg}", file=sys.stderr)
     if missed:
-        sys.exit("kvd has missed these targets:\n  " + "\n  ".join(missed))
+        sys.exit("kvd missed these targets:\n  " + "\n  ".join(missed))
 
 
 if __name__ == "__main__":

@@ -20,9 +20,9 @@ def bench(*arguments):
     "fault, sample, missed",
     [
         ("slow-leader", (0.1, 3, True), None),
-        ("slow-leader", (0.1, 300, True), "put, 0 to 1 s"),
-        ("hanging-leader", (2, 501, True), "longest wait"),
-        ("hanging-leader", (2, 3, False), "errors"),
+        ("slow-leader", (0.1, 300, True), "Put, 0 to 1 s"),
+        ("hanging-leader", (2, 501, True), "Longest wait"),
+        ("hanging-leader", (2, 3, False), "Errors"),
     ],
 )
 def test_one_bad_request_misses_its_target(tmp_path, fault, sample, missed):

@@ -1,18 +1,19 @@
-"""Measures how soon a fleet of 1 000 agents is current again after restarts, for kvd and etcd with three members.
+"""Measures how quickly a fleet of 1,000 agents catches up after restarts, for kvd and etcd with three members.
 
 Each agent uses etcd's Go client at its default settings. It has one connection, to a random member that listens,
-as behind a Service of Kubernetes. It lists and watches a shared prefix of 500 keys and its own prefix of 10 keys.
-It keeps a lease of 30 s, takes one of 250 locks about every 10 s, and repeats a failed request after 100 ms.
-Before each restart, 5 000 other keys change.
+as behind a Kubernetes Service. It lists and watches a shared prefix of 500 keys and its own prefix of 10 keys.
+It keeps a lease of 30 s, takes one of 250 locks about every 10 s, and retries a failed request after 100 ms.
+Before each restart, 5,000 other keys change.
 
-An agent is current when it has seen, in both prefixes, a marker that was written after the event. The time counts
+An agent is up to date once it has seen, in both prefixes, a marker that was written after the event. The time counts
 from the start of the new processes, because a member may still serve while it stops. If no member listens, gRPC
 tries again after about 1, 2.6, 5.2, 9.3 and 16 s. So no store recovers from a restart of all members in less than
 1.2 s. The members start when the last one has stopped, so a slow shutdown also lengthens these pauses. Only the phase
 that kills the members gives both stores the same outage. The agents run on the same machine, so use an idle one:
-etcd's client gives a lease up if its first renewal takes 5 s.
+etcd's client gives up on a lease if its first renewal takes 5 s.
 
-The exit status is 1 if kvd refuses a request, ends a watch, loses a lease, exceeds its memory or is later than etcd.
+The exit status is 1 if kvd rejects a request, cancels a watch, loses a lease, exceeds its memory limit or recovers
+more slowly than etcd.
 """
 
 import argparse
@@ -46,20 +47,20 @@ def errors_with(*words):
     return lambda event: sum(n for text, n in event["errors"].items() if any(word in text for word in words))
 
 
-refusals = errors_with("too many requests", "ResourceExhausted")
-CURRENT, MEMORY = "all agents are current, s", "peak memory of a member, MiB"
+rejections = errors_with("too many requests", "ResourceExhausted")
+CURRENT, MEMORY = "all agents are up to date, s", "peak memory of a member, MiB"
 # Each figure has its value for an event, and a function that combines the three events of the phase "rolling".
 FAILURES = {
-    "refusals": (refusals, sum),
-    "watches ended for good": (errors_with("the watch ended"), sum),
+    "rejected requests": (rejections, sum),
+    "watches canceled": (errors_with("the watch ended"), sum),
     "leases lost": (errors_with("the lease was lost"), sum),
 }
 FIGURES = {
     CURRENT: (seconds, max),
     "the markers are written, s": (lambda event: event["write_seconds"], max),
     "the old processes stop, s": (lambda event: event["stop_seconds"], max),
-    "processor time of the members, s": (lambda event: event["cpu_seconds"], sum),
-    "processor time of the agents, s": (lambda event: event["agent_seconds"], sum),
+    "CPU time of the members, s": (lambda event: event["cpu_seconds"], sum),
+    "CPU time of the agents, s": (lambda event: event["agent_seconds"], sum),
     MEMORY: (lambda event: event["peak_mib"], max),
     **FAILURES,
     "all errors": (errors_with(""), sum),
@@ -101,7 +102,7 @@ def report(runs):
 
 
 def panels_of(runs):
-    """For each phase and store, the slowest event of the median round."""
+    """For each phase and store, the slowest event of the median round. With an even count, the faster of the two."""
     panels = {title: {} for title in PHASES.values()}
     for phase, title in PHASES.items():
         for kind in "kvd", "etcd":
@@ -115,12 +116,14 @@ def measure(kind, options):
 
     def on_report(event):
         events.append(event)
-        line = f"{kind}, {event['phase']}: stopped in {event['stop_seconds']:.2f} s, current in {seconds(event):.2f} s"
+        line = (
+            f"{kind}, {event['phase']}: stopped in {event['stop_seconds']:.2f} s, up to date in {seconds(event):.2f} s"
+        )
         print(time.strftime("%T"), line, describe_errors(event["errors"]), file=sys.stderr)
 
     with new_cluster(kind, options) as servers:
         if not drive(servers, options, "fleet", [f"--scale={options.agents / 1000}"], on_report):
-            sys.exit(f"the fleet has ended early with {kind}")
+            sys.exit(f"the fleet exited early with {kind}")
     return {"store": kind, "memory": options.memory, "events": events}
 
 
@@ -136,7 +139,7 @@ def main():
     add_options(parser)
     add("--json", type=pathlib.Path, default="build/fleet.json", help="file for all results (default: %(default)s)")
     add("--svg", type=pathlib.Path, default="build/fleet.svg", help="file for the plot (default: %(default)s)")
-    add("--report", type=pathlib.Path, nargs="+", help="measure nothing; report the results in these JSON files")
+    add("--report", type=pathlib.Path, nargs="+", help="report the results in these JSON files instead of measuring")
     options = parser.parse_args()
     runs = [run for file in options.report or () for run in json.loads(file.read_text())]
     if not options.report:
@@ -146,10 +149,11 @@ def main():
                 runs.append(measure(kind, options))
                 options.json.write_text(json.dumps(runs))
     missed = report(runs)
-    options.svg.write_text(recovery_plot(panels_of(runs), runs[0]["events"][0]["agents"]))
+    rounds = sum(run["store"] == runs[0]["store"] for run in runs)
+    options.svg.write_text(recovery_plot(panels_of(runs), runs[0]["events"][0]["agents"], rounds))
     print(f"the plot is in {options.svg}", file=sys.stderr)
     if missed:
-        sys.exit("kvd has missed these targets:\n  " + "\n  ".join(missed))
+        sys.exit("kvd missed these targets:\n  " + "\n  ".join(missed))
 
 
 if __name__ == "__main__":

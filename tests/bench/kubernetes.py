@@ -3,7 +3,7 @@
 Part "table": the cost of updates and of a list, disk, memory, and the time of a failover.
 Part "nodes": the most nodes at which the 99th percentiles of write latency and of watch delay stay
 below 100 ms. Part "pauses": all waits above 100 ms in a long run, beside the stalls of the machine.
-Part "hold": the load of the part nodes at Kubernetes' own pace, with a compaction every five minutes. A compaction
+Part "hold": the load of the nodes part at Kubernetes' own pace, with a compaction every five minutes. A compaction
 keeps the last five minutes, so the one after ten minutes is the first of full size. So the run lasts 12.5 minutes.
 tests/bench/kubernetes_load.h describes the load.
 """
@@ -101,11 +101,11 @@ def table_part(kind, options):
                 "failover": store.run("updates", "--rate=200", "--duration=0.5", "--kill-leader"),
             }
         rows = {
-            "as fast as possible: updates a second": runs["fast"]["per_second"],
+            "as fast as possible: updates per second": runs["fast"]["per_second"],
             "as fast as possible: CPU of an update, us": runs["fast"]["server_cpu_us_per_op"],
-            f"{options.rate} a second: updates a second": runs["steady"]["per_second"],
-            f"{options.rate} a second: CPU of an update, us": runs["steady"]["server_cpu_us_per_op"],
-            f"{options.rate} a second: median latency, ms": runs["steady"]["latency_ms"]["p50"],
+            f"{options.rate} per second: updates per second": runs["steady"]["per_second"],
+            f"{options.rate} per second: CPU of an update, us": runs["steady"]["server_cpu_us_per_op"],
+            f"{options.rate} per second: median latency, ms": runs["steady"]["latency_ms"]["p50"],
             "list of all pods: CPU, s": runs["list"]["server_cpu_seconds"],
             "list of all pods: duration, s": runs["list"]["seconds"],
             # Before the fast run, so that both stores have had the same writes.
@@ -283,31 +283,31 @@ def parse_options():
     add("--etcd-nodes", "other sizes for etcd", type=int, nargs="+")
     add("--misses", "stop growing after this many sizes in a row have failed", type=int, default=2)
     add("--give-up", "a size fails at once if a write waits this many seconds", type=float, default=3)
-    add("--pod-bytes", "shorten the pods of the parts nodes and hold to this mean size", type=int)
+    add("--pod-bytes", "shorten the pods of the nodes and hold parts to this mean size", type=int)
     add("--seconds", "duration of each load, without warm-up and failover", type=float, default=8)
     add("--settle", "longest wait for idle members after a fill, in seconds", type=float, default=10)
-    add("--table-nodes", "nodes in the parts table and pauses", type=int, default=10_000)
-    add("--rate", "updates a second in the parts table and pauses", type=int, default=2000)
+    add("--table-nodes", "nodes in the table and pauses parts", type=int, default=10_000)
+    add("--rate", "updates per second in the table and pauses parts", type=int, default=2000)
     add("--idle", "seconds until memory is measured again", type=float, default=45)
-    add("--pause-seconds", "duration of the part pauses", type=float, default=600)
-    add("--compact-every", "seconds between compactions in the part hold", type=float, default=300)
+    add("--pause-seconds", "duration of the pauses part", type=float, default=600)
+    add("--compact-every", "seconds between compactions in the hold part", type=float, default=300)
     add("--production", PRODUCTION_HELP, action="store_true")
     add("--objects", "real Kubernetes objects in the format of kvctl import; may be gzipped")
-    add("--kvd", "the program to measure", default=BIN / "kvd")
+    add("--kvd", "the kvd binary to measure", default=BIN / "kvd")
     add("--kvd-flag", "a flag for kvd, for example --kvd-flag=--busy-poll=false", action="append", default=[])
-    add("--dir", "parent of the data directories (default: temp folder)")
+    add("--dir", "parent of the data directories (default: a temporary directory)")
     add("--json", "file for all results", type=pathlib.Path, default="build/kubernetes.json")
     add("--svg", "file for the plot", type=pathlib.Path, default="build/kubernetes.svg")
-    add("--report", "measure nothing; report the results in these JSON files", type=pathlib.Path, nargs="+")
+    add("--report", "report the results in these JSON files instead of measuring", type=pathlib.Path, nargs="+")
     options = parser.parse_args()
     options.parts = options.parts or (["nodes"] if options.nodes else ["table", "nodes"])
     if "hold" in options.parts and not options.nodes:
-        parser.error("the part hold needs --nodes; the part nodes finds the sizes that are worth trying")
+        parser.error("the hold part needs --nodes; the nodes part finds the sizes that are worth trying")
     options.nodes = options.nodes or LADDER
     options.etcd_nodes = options.etcd_nodes or options.nodes
     options.stores = options.stores or ["kvd", "etcd"]
     if "etcd" in options.stores and not find_etcd():
-        print("no etcd binary found, so it is not measured; KVD_ETCD can name one", file=sys.stderr)
+        print("no etcd binary found, skipping etcd; set KVD_ETCD to its path", file=sys.stderr)
         options.stores.remove("etcd")
     return options
 

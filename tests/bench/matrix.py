@@ -1,4 +1,4 @@
-"""Measures each method of the API beside etcd, on a new store and on an aged one.
+"""Compares each API method with etcd, on a new store and on an aged one.
 
 One client of etcd's Go library waits for each response from the leader of three members. kvd does not poll.
 All clusters run at the same time, and take turns in short slices. The rows are in tests/bench/crowd/matrix_rows.go.
@@ -133,7 +133,7 @@ def measure(stores, row, age, options):
         for store in stores[:: -1 if number % 2 else 1]:
             start = store.cpu_seconds()
             (seconds,) = ask_all([store], "run", count=counts[store])
-            # The background work of a slice counts as its processor time, and does not slow the next slice.
+            # The background work of a slice counts as its CPU time, and does not slow the next slice.
             settle(stores, quiet)
             slices[store.name]["per_second"].append(counts[store] / seconds)
             slices[store.name]["cpu_us"].append(1e6 * (store.cpu_seconds() - start) / counts[store])
@@ -190,7 +190,9 @@ def report(results):
     print_table([*head, "must"], lines)
     rates = [ratio(result, "per_second") for result in results]
     print(f"\nThe median ratio is {statistics.median(rates):.2f}.", end=" ")
-    print(f"{sum(rate < 1 for rate in rates)} of {len(rates)} are below 1. Missed musts: {', '.join(missed) or 'none'}")
+    print(
+        f"{sum(rate < 1 for rate in rates)} of {len(rates)} are below 1. Missed targets: {', '.join(missed) or 'none'}"
+    )
 
 
 def draw(results):
@@ -209,11 +211,11 @@ def make_parser():
     add("--rounds", type=int, default=5, help="slices of each store in each row (default: %(default)s)")
     add("--seconds", type=float, default=0.25, help="duration of a slice (default: %(default)s)")
     add("--ages", choices=["new", "aged", "both"], help="default: both; new if rows are named, because aging is slow")
-    add("--scale", type=float, default=1, help="a factor for the 200 000 other keys of the aged store")
-    add("--kvd", default=BIN / "kvd", help="the program to measure")
+    add("--scale", type=float, default=1, help="a factor for the 200,000 other keys of the aged store")
+    add("--kvd", default=BIN / "kvd", help="the kvd binary to measure")
     add("--baseline", metavar="OLD_KVD", help="an older kvd, as a third store")
     add("--kvd-flag", action="append", default=[], help="a flag for each kvd, for example --kvd-flag=--busy-poll=false")
-    add("--dir", help="parent of the data directories (default: temp folder)")
+    add("--dir", help="parent of the data directories (default: a temporary directory)")
     add("--json", type=pathlib.Path, metavar="FILE", help="file for the figures of all slices")
     add("--plot", type=pathlib.Path, metavar="FILE.svg", help="file for a plot of all ratios")
     add("--from", type=pathlib.Path, metavar="FILE", dest="source", help="report a file of --json, and run nothing")
@@ -241,7 +243,7 @@ def main():
             lines = [[f"`{row['name']}`", row["about"], f"{row['must']:g}" if row["must"] else ""] for row in rows]
             return print_table(["row", "what it does", "must"], lines)
         if not find_etcd():
-            parser.error("no etcd binary found; KVD_ETCD can name one")
+            parser.error("no etcd binary found; set KVD_ETCD to its path")
         results = []
         with contextlib.closing(measure_all(rows, options)) as measurements:
             for result in measurements:

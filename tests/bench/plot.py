@@ -31,15 +31,12 @@ def latency_plot(stores, limit):
     parts = [
         '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 425" font-family="sans-serif" font-size="13">',
         '<rect width="730" height="425" fill="white"/>',
-        text(LEFT, 26, "99th percentile of write latency or watch delay, whichever is higher, in ms", "start"),
-        text(LEFT, 46, "Dots are single rounds, lines are medians.", "start", "#57606a"),
+        text(LEFT, 26, "p99 write latency or watch delay, whichever is higher, in ms", "start"),
+        text(LEFT, 46, "Dots are individual rounds and lines are medians.", "start", "#57606a"),
         text((LEFT + RIGHT) / 2, BOTTOM + 42, "Kubernetes nodes"),
     ]
     for tick in x_ticks:
-        parts += [
-            f'<path d="M{x(tick)} {TOP}V{BOTTOM}" stroke="#e5e7eb"/>',
-            text(x(tick), BOTTOM + 20, f"{tick:,}".replace(",", " ")),
-        ]
+        parts += [f'<path d="M{x(tick)} {TOP}V{BOTTOM}" stroke="#e5e7eb"/>', text(x(tick), BOTTOM + 20, f"{tick:,}")]
     for tick in y_ticks:
         parts += [
             f'<path d="M{LEFT} {y(tick)}H{RIGHT}" stroke="#e5e7eb"/>',
@@ -93,8 +90,8 @@ def timeline_plot(panels, first, last):
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" font-size="12">',
         f'<rect width="730" height="{height}" fill="white"/>',
-        text(58, 22, "Mean time of a put, for each half second", "start"),
-        text(58, 40, "The fault begins at 0 s and stays. A cross is a failed request.", "start", "#57606a"),
+        text(58, 22, "Mean put latency per half second", "start"),
+        text(58, 40, "The fault starts at 0 s and persists. Crosses mark failed requests.", "start", "#57606a"),
     ]
     parts += [
         text(713 - 60 * number, 22, f"&#9679; {name}", "end", color)
@@ -123,7 +120,7 @@ def recovery_panel(stores, agents, left, top):
     for count in (0, agents // 2, agents):
         parts += [
             f'<path d="M{left} {y(count)}h{width}" stroke="#d8dee4"/>',
-            text(left - 6, y(count) + 4, f"{count:,}".replace(",", " "), "end"),
+            text(left - 6, y(count) + 4, f"{count:,}", "end"),
         ]
     for number, (name, times) in enumerate(stores.items()):
         # Every tenth agent is enough for a smooth line.
@@ -137,17 +134,18 @@ def recovery_panel(stores, agents, left, top):
     return parts
 
 
-def recovery_plot(panels, agents):
-    """Draws how many agents are current over time. `panels` is {title: {store: sorted seconds of the agents}}."""
+def recovery_plot(panels, agents, rounds):
+    """Draws how many agents are up to date over time. `panels` is {title: {store: sorted seconds of the agents}}."""
+    shown = "the best of two rounds" if rounds == 2 else "the median round"  # The lower median of two is the best.
     height = 60 + 180 * math.ceil(len(panels) / 2)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" font-size="12">',
         f'<rect width="730" height="{height}" fill="white"/>',
-        text(58, 22, "Agents that are current", "start"),
+        text(58, 22, "Agents that are up to date", "start"),
         text(
             58,
             40,
-            "The new processes start at 0 s. Each line is the median round; of three restarts, it is the slowest.",
+            f"Processes start at 0 s. Lines show {shown} and the slowest of three rolling restarts.",
             "start",
             "#57606a",
         ),
@@ -178,8 +176,8 @@ def ratio_plot(rows):
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 730 {height}" font-family="sans-serif" font-size="12">',
         f'<rect width="730" height="{height}" fill="white"/>',
-        text(20, 22, "kvd's rate divided by etcd's, for one client", "start"),
-        text(20, 40, "Right of the line, kvd is faster.", "start", "#57606a"),
+        text(20, 22, "kvd's throughput relative to etcd, with one client", "start"),
+        text(20, 40, "kvd is faster to the right of the line.", "start", "#57606a"),
         dot(left + 4, 36, "new", COLORS["kvd"]),
         text(left + 13, 40, "new store", "start"),
         dot(left + 94, 36, "aged", COLORS["kvd"]),

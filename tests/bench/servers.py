@@ -17,7 +17,7 @@ from kvdtest.grpc_client import Connection
 from kvdtest.ports import free_ports
 from kvdtest.protos import request_for
 
-PRODUCTION_HELP = "use TLS, a login and encrypted peers for each store, and turn kvd's polling off"
+PRODUCTION_HELP = "enable TLS, authentication and peer encryption for each store, and disable kvd's polling"
 
 
 def find_etcd():
@@ -162,7 +162,7 @@ class Servers:
         with Connection(f"127.0.0.1:{self.client[0]}", tls=self.tls) as connection:
             response = connection.call(path, request_for(path, name=user, password=user))
         if response is None:
-            sys.exit(f"{self.kind} refused the login of {user}")
+            sys.exit(f"{self.kind} failed to authenticate {user}")
         self.tokens[user] = response.token
 
     def bench_flags(self, user="app"):

@@ -56,7 +56,7 @@ def measure(layout, options):
         requests = (at_leader.put, at_follower.put, at_leader.get, at_follower.get)
         healthy = [median_time(request, options.seconds) for request in requests]
         if not at_leader.is_at_leader():
-            sys.exit("the leader changed during the measurement; repeat the run on an idle machine")
+            sys.exit("the leader changed during the measurement; rerun on an idle machine")
         servers.kill(leader)
         killed = time_to_next_put(at_follower)
     with new_cluster() as servers:
@@ -75,8 +75,8 @@ def main():
     add("--sites", action="store_true", help=argparse.SUPPRESS)
     add("--only", nargs="+", choices=LAYOUTS, default=list(LAYOUTS), help="the layouts to measure (default: all)")
     add("--seconds", type=float, default=3, help="duration of each load (default: %(default)s)")
-    add("--kvd", default=BIN / "kvd", help="the program to measure")
-    add("--dir", help="parent of the data directories (default: temp folder)")
+    add("--kvd", default=BIN / "kvd", help="the kvd binary to measure")
+    add("--dir", help="parent of the data directories (default: a temporary directory)")
     options = parser.parse_args()
     latencies, failovers = [], []
     for layout in options.only:

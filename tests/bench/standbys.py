@@ -2,7 +2,7 @@
 
 A client writes to one prefix at a fixed rate, through the leader. Each watcher watches the whole prefix on a stream of
 its own, and 100 streams share a connection. The exit status is 1 if the watchers on the standbys make the voters use
-more than 1.3 times their processor time.
+more than 1.3 times their CPU time.
 """
 
 import argparse
@@ -73,7 +73,7 @@ def run_round(options, standbys):
         def row(name, watched=(), rate=options.rate):
             cores, latency = measure(cluster, leader, watched, rate, options)
             shares = [sum(cores[member] for member in group) for group in ([leader], voters, others)]
-            return f"{rate} puts a second, {name}", [*shares, latency]
+            return f"{rate} puts per second, {name}", [*shares, latency]
 
         if not standbys:
             yield row("no standbys", rate=options.high_rate)
@@ -101,7 +101,7 @@ def main():
     head = ["", "cores of the leader", "of all voters", "of the standbys", "99th percentile of a put, ms"]
     print_table(head, [[name, *map(with_range, zip(*rounds))] for name, rounds in rows.items()])
     idle, _, moved, *_ = (median(figures[1] for figures in rounds) for rounds in rows.values())
-    print(f"\nWith watchers on the standbys, the voters use {moved / idle:.2f} times their processor time.")
+    print(f"\nWith watchers on the standbys, the voters use {moved / idle:.2f} times their CPU time.")
     sys.exit(moved > 1.3 * idle)
 
 

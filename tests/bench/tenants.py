@@ -1,6 +1,6 @@
-"""Measures an application that puts 200 keys a second, while another one floods.
+"""Measures an application that puts 200 keys per second, while another one floods.
 
-Both have a login, share an address, and use the leader. In kvd, the flooding one has a quota.
+Both authenticate, share an address, and use the leader. In kvd, the flooding one has a quota.
 Each flood gets a new cluster of three. Takes about seven minutes with etcd.
 The exit status is 1 if kvd gives the quiet application an error, or a 99th percentile of 50 ms or more.
 """
@@ -201,7 +201,7 @@ def measure(kind, program, flood, options):
                 return "stalls for over 2 s", False
             time.sleep(0.05)
         if not attacker.is_alive():
-            sys.exit(f"the flood {flood} has ended early")
+            sys.exit(f"the flood {flood} exited early")
         result = servers.finish(quiet)
     errors = result["operations"] + result["unanswered"] - result["answers"].get(OK, 0)
     p99 = result["latency_ms"]["p99"]
@@ -215,9 +215,9 @@ def main():
     add("--tenants", action="store_true", help=argparse.SUPPRESS)
     add("--only", nargs="+", choices=FLOODS, default=list(FLOODS), metavar="FLOOD", help="some of: %(choices)s")
     add("--seconds", type=float, default=5, help="duration of each flood (default: %(default)s)")
-    add("--kvd", default=BIN / "kvd", help="the program to measure")
+    add("--kvd", default=BIN / "kvd", help="the kvd binary to measure")
     add("--etcd", default=find_etcd(), help="the etcd to compare with; empty for none")
-    add("--dir", help="parent of the data directories (default: temp folder)")
+    add("--dir", help="parent of the data directories (default: a temporary directory)")
     options = parser.parse_args()
     rows, all_met = [], True
     for flood in options.only:

@@ -72,7 +72,7 @@ def await_ready(servers):
 
 
 def milliseconds(value):
-    return f"{value:.1f} ms" if value < 10 else f"{value:,.0f} ms".replace(",", " ")
+    return f"{value:.1f} ms" if value < 10 else f"{value:,.0f} ms"
 
 
 def print_table(head, rows):

@@ -113,7 +113,7 @@ class Report:
             for error in window["Errors"]:
                 failures[int(error["Sent"]) // step * step] += 1
         bottom, column = 375 + 15 * len(ROWS), WIDTH * step / seconds
-        text(LEFT + WIDTH, 14, "green: only one member is sick", color=GREEN)
+        text(LEFT + WIDTH, 14, "green: only one member is faulty", color=GREEN)
         for began, ended in self.single_phases:
             box(x(began), 30, x(ended) - x(began), bottom - 30, PALE_GREEN)
         for power, label in enumerate(["0.1 ms", "1 ms", "10 ms", "100 ms", "1 s", "10 s"], 2):

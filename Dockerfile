@@ -1,7 +1,7 @@
 # Builds an image that contains only kvd, kvctl and the libraries that they need. The name is the one
 # that the Helm chart uses by default:
 #   docker build -t kvd:0.3.0 .   or   podman build -t docker.io/library/kvd:0.3.0 .
-# A second image has the names and the layout of etcd's image:
+# A second image is a drop-in replacement for etcd's, with the same program names and layout:
 #   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.3.0 .
 FROM debian:trixie-slim AS build
 COPY packaging/build-packages.txt /
@@ -40,7 +40,7 @@ LABEL org.opencontainers.image.title="kvd" \
       org.opencontainers.image.description="A replicated key-value store that speaks the etcd v3 API" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /image /
-# A number, because Kubernetes (runAsNonRoot) cannot check a user name.
+# Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 65532:65532
 WORKDIR /
 ENV PATH=/usr/bin
@@ -48,6 +48,6 @@ STOPSIGNAL SIGTERM
 EXPOSE 2379 2380 2381
 VOLUME /var/lib/kvd
 ENTRYPOINT ["/usr/bin/kvd"]
-# Without arguments: one member, which a client reaches through the published port 2379.
+# By default, run a single member that clients reach through the published port 2379.
 CMD ["--data-dir=/var/lib/kvd", "--listen-client-urls=http://0.0.0.0:2379", \
      "--advertise-client-urls=http://localhost:2379"]

@@ -1,4 +1,4 @@
-# Three members on one machine, to try kvd. Only this machine can reach them. See docs/operate/install.md.
+# Three members on one machine, for trying out kvd. They are only reachable from localhost. See docs/operate/install.md.
 x-member: &member
   image: docker.io/library/kvd:0.3.0
   pull_policy: never

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Builds the content of the two container images: kvd, kvctl, shared libraries, certificates, licences.
+"""Builds the content of the two container images: kvd, kvctl, shared libraries, certificates, licenses.
 
     packaging/image.py root BIN FOLDER            writes the root file system (for the Dockerfile)
     packaging/image.py etcd-root BIN FOLDER       the same for the image with etcd's names
     packaging/image.py archive BIN TAG FILE       writes an image archive that docker and podman can load
 
-The last command needs no container tool. The result is reproducible: files are sorted, and have
-no times.
+The last command needs no container tool. The result is reproducible because files are sorted and have
+no timestamps.
 """
 
 import hashlib
@@ -51,7 +51,7 @@ ETCD_USERS = {"root": 0, "nonroot": 65532, "nobody": 65534}
 def add_system_files(binaries, root):
     for library in libraries.shared_libraries(binaries):
         copy(library, root / library.relative_to("/"), 0o755)
-    libraries.copy_licences(libraries.packages(binaries), root / "usr/share/doc/kvd/licenses")
+    libraries.copy_licenses(libraries.packages(binaries), root / "usr/share/doc/kvd/licenses")
     copy(libraries.ROOT / "LICENSE", root / "usr/share/doc/kvd/LICENSE")
     if not BUNDLE.exists():
         raise SystemExit(f"packaging/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")

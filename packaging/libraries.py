@@ -1,6 +1,6 @@
 """Finds the libraries inside kvd and kvctl, and the Debian packages that they come from.
 
-The image and the tar archive contain these libraries and their licences. The bill of materials
+The image and the tar archive contain these libraries and their licenses. The bill of materials
 lists them.
 """
 
@@ -14,7 +14,7 @@ import subprocess
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 PROGRAMS = ("kvd", "kvctl")
-# Under these names, the programs behave like those of etcd.
+# Under these names, the programs behave like etcd's.
 ETCD_NAMES = {"etcd": "kvd", "etcdctl": "kvctl", "etcdutl": "kvctl"}
 # Packages whose code is compiled into the programs: static libraries and headers.
 BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "librocksdb-dev",
@@ -22,7 +22,7 @@ BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "librocksdb-dev",
 
 
 def run(*command, **options):
-    """Returns the output of the command. If it fails, this program ends with that output."""
+    """Returns the output of the command. If it fails, prints that output and exits."""
     done = subprocess.run(command, capture_output=True, text=True, **options)
     if done.returncode != 0:
         raise SystemExit(f"{done.stdout}{done.stderr}{command[0]} failed with status {done.returncode}")
@@ -81,11 +81,11 @@ def packages(binaries):
 def copyright_of(package):
     path = pathlib.Path("/usr/share/doc") / package / "copyright"
     if not path.exists():
-        raise SystemExit(f"{path} is missing, and a release must contain that licence; reinstall {package}")
+        raise SystemExit(f"{path} is missing, and a release must contain that license; reinstall {package}")
     return path
 
 
-def copy_licences(names, folder):
+def copy_licenses(names, folder):
     for package in names:
         copy(copyright_of(package), folder / package)
     # The copyright files refer to these texts.

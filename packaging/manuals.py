@@ -1,6 +1,6 @@
-"""Makes the man pages, kvd.yaml, docs/reference/flags.md and docs/reference/kvctl.md from the output of --help.
+"""Generates the man pages, kvd.yaml, docs/reference/flags.md and docs/reference/kvctl.md from the output of --help.
 
-So the tables of flags in the programs are the only source of these texts.
+This keeps the programs' flag tables the single source of these texts.
 """
 
 import dataclasses
@@ -44,17 +44,17 @@ def sentence(text):
 
 def config_file(binaries):
     text = textwrap.dedent("""\
-        # The settings of kvd. After a change: systemctl restart kvd
+        # kvd configuration file. To apply changes, run: systemctl restart kvd
         #
-        # Each setting stands here with its default. Remove the # before a setting to change it. An empty
-        # value means the default. Each setting is also a flag; see man kvd.
+        # Each setting is shown with its default; uncomment it to change it. An empty value selects the
+        # default. Each setting is also a command-line flag; see man kvd.
         #
-        # As installed, kvd is a cluster of one member, which only this machine can reach. To make a
-        # secured cluster of three machines, run this command once:
+        # By default, kvd runs a single-member cluster that is only reachable from this machine. To set up a
+        # secure three-member cluster, run this command once:
         #
         #     kvctl init host1 host2 host3
         #
-        # It writes a replacement of this file for each machine, and prints the next steps. See
+        # It generates a replacement for this file for each machine and prints the next steps. See
         # /usr/share/doc/kvd/docs/operate/install.md.
         """)
     for title, settings in settings_of(binaries).items():
@@ -81,16 +81,16 @@ def flags_page(binaries):
         return re.sub(r"([<*|\[])", r"\\\1", text)
 
     text = textwrap.dedent("""\
-        # Flags of kvd
+        # kvd flags
 
         <!-- Generated from kvd --help-all: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
 
-        Each flag is also a key in `kvd.yaml`, and an environment variable: `--data-dir` is `data-dir:` and
-        `KVD_DATA_DIR`. Commas separate the values of a list. `kvd --help-all` also lists the flags of etcd that
+        You can also set each flag in `kvd.yaml` or as an environment variable: `--data-dir` becomes `data-dir:` or
+        `KVD_DATA_DIR`. Lists are comma-separated. `kvd --help-all` also shows the etcd flags that
         kvd accepts and ignores.
         """)
     for title, settings in settings_of(binaries).items():
-        text += f"\n## {title}\n\n| flag | default | meaning |\n|---|---|---|\n"
+        text += f"\n## {title}\n\n| Flag | Default | Description |\n|---|---|---|\n"
         for setting in settings:
             default = f"`{setting.default}`" if setting.has_literal_default() else cell(setting.default)
             text += f"| `--{setting.name}` | {default} | {cell(setting.help)} |\n"
@@ -131,17 +131,17 @@ def kvd_page(binaries, version):
         .SH FILES
         .TP
         /etc/kvd/kvd.yaml
-        The settings of the service kvd.
+        Configuration file for the kvd service.
         .TP
         /etc/kvd/environment
-        Environment variables of the service, such as credentials for S3. The file is optional.
+        Optional environment variables for the service, such as S3 credentials.
         .TP
         {DATA_DIR}
-        The data. It stays when the package is removed or purged.
+        Data directory. It is kept when the package is removed or purged.
         .SH EXIT STATUS
         0 after SIGTERM or SIGINT, or if the member was removed from its cluster.
         1 if kvd cannot start or continue.
-        2 if the settings are wrong, if the data directory is etcd's or has an unsupported version,
+        2 if the configuration is invalid, if the data directory belongs to etcd or has an unsupported version,
         or if root starts kvd on another user's data.
         """)
     return man_page("kvd", 1, version, "replicated key-value store with the etcd v3 API", body)
@@ -160,7 +160,7 @@ def kvctl_page(binaries, version):
     (_, overview), *commands = kvctl_commands(binaries)
     body = f".SH DESCRIPTION\n{roff(overview)}.SH OPTIONS\n{roff(run(binaries / 'kvctl', 'options'))}.SH COMMANDS\n"
     body += "".join(f".SS kvctl {escaped(' '.join(path))}\n{roff(text)}" for path, text in commands)
-    return man_page("kvctl", 1, version, "command line of kvd and other servers with the etcd v3 API", body)
+    return man_page("kvctl", 1, version, "command-line client for kvd and other servers with the etcd v3 API", body)
 
 
 def kvctl_reference(binaries):
@@ -174,7 +174,7 @@ def kvctl_reference(binaries):
 
         <!-- Generated from kvctl --help: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
 
-        This page has the help text of each command. See the [kvctl guide](../develop/kvctl.md) for an introduction and the
+        This page lists the help text for every command. See the [kvctl guide](../develop/kvctl.md) for an introduction and the
         [exit codes](../develop/kvctl.md#reference).
         """)
     text += section("## Overview", overview) + section("## Global flags", run(binaries / "kvctl", "options"))

@@ -41,18 +41,18 @@ class Release:
         self.version, self.api_version, self.commit, self.architecture = (
             re.search(rf"^{word} (\S+)$", printed, re.M)[1]
             for word in ("kvd version", "API version", "commit", "architecture"))
-        # The files have the time of the commit, so that the same commit gives the same files.
+        # Use the commit time for all timestamps, so that builds are reproducible.
         self.time = int(os.environ.get("SOURCE_DATE_EPOCH") or run("git", "-C", ROOT, "log", "-1", "--format=%ct"))
         self.name = f"kvd-{self.version}-linux-{self.architecture}"
 
-    def add_manuals(self, share, licences):
+    def add_manuals(self, share, licenses):
         write(share / "man/man1/kvd.1", manuals.kvd_page(self.binaries, self.version))
         write(share / "man/man1/kvctl.1", manuals.kvctl_page(self.binaries, self.version))
         for shell, path in COMPLETIONS.items():
             write(share / path, run(self.binaries / "kvctl", "completion", shell))
         for path in ROOT / "README.md", ROOT / "SECURITY.md", ROOT / "CHANGELOG.md", *sorted(ROOT.glob("docs/**/*.*")):
             copy(path, share / "doc/kvd" / path.relative_to(ROOT))
-        libraries.copy_licences(licences, share / "doc/kvd/licenses")
+        libraries.copy_licenses(licenses, share / "doc/kvd/licenses")
 
     def pack(self, folder, name, prefix):
         with gzip.GzipFile(self.dist / name, "wb", compresslevel=6, mtime=self.time) as target:
@@ -113,7 +113,7 @@ class Release:
 
     def make_image_as_etcd(self, _):
         # kubeadm needs a name that ends with /etcd, and a tag that is a semantic version and rises with each release.
-        # With localhost, a node that lacks the image cannot pull a stranger's.
+        # With localhost, a node that lacks the image cannot pull someone else's.
         image.archive(self.binaries, f"localhost/kvd/etcd:{self.api_version}-kvd.{self.version}",
                       self.dist / "kvd-as-etcd-image.tar", image.lay_out_as_etcd, image.ETCD_SETTINGS)
 
@@ -153,7 +153,7 @@ def main(arguments):
     for path in sorted(dist.iterdir()):
         print(f"  {os.path.relpath(path):55} {path.stat().st_size / 1000:7.0f} kB")
     if release.commit.endswith("-modified"):
-        print("Files differ from the commit. Do not publish this build.")
+        print("warning: the working tree has uncommitted changes, so don't publish this build")
 
 
 if __name__ == "__main__":

@@ -43,13 +43,13 @@ def test_one_member_from_installation_to_purge():
         machine.boot()
         assert value(machine, "greeting") == "hello"
 
-        assert "stays in /var/lib/kvd" in machine.run("apt remove kvd")
+        assert "left in /var/lib/kvd" in machine.run("apt remove kvd")
         assert machine.run("pgrep -x kvd", check=False) is None
         install(machine)
         assert "hello" in machine.run("kvctl get greeting")
-        assert "stays in /var/lib/kvd" in machine.run(commands("Uninstall")[0])
+        assert "left in /var/lib/kvd" in machine.run(commands("Uninstall")[0])
         assert machine.run("find /etc -name 'kvd.*'") == ""
-        assert "has the data of an earlier member" in install(machine)
+        assert "data from a previous installation" in install(machine)
         assert machine.run("pgrep -x kvd", check=False) is None
         assert "hello" in machine.run("systemctl enable --now kvd; kvctl get greeting")
 

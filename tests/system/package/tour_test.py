@@ -43,7 +43,7 @@ def test_three_members_are_secured_restored_replaced_upgraded_and_purged():
         assert value(first, "greeting") == "hello"
         back_up(machines)
         for machine in machines:
-            assert "stays in /var/lib/kvd" in machine.run(commands("Uninstall")[0])
+            assert "left in /var/lib/kvd" in machine.run(commands("Uninstall")[0])
             machine.run("test -e /var/lib/kvd/identity; ! pgrep -x kvd")
 
 
@@ -121,7 +121,7 @@ def test_kvd_takes_over_from_debians_etcd():
         machines[0].repeat("etcdctl put moved first; etcdctl put moved second")
         revision = re.search(r'"ModRevision" : (\d+)', machines[0].run("etcdctl get moved -w fields"))[1]
         for machine in machines:
-            assert "kvd is not started" in install(machine)
+            assert "Not starting kvd" in install(machine)
             assert machine.run("systemctl is-enabled kvd || systemctl is-active kvd", check=False) is None
 
         secret, save, switch = commands("Take over from etcd")

@@ -1,4 +1,4 @@
-# The work is in scripts, so that it also runs on a developer's machine. This workflow has never run.
+# The logic lives in scripts so that developers can run it locally. This workflow has never run.
 name: ci
 
 on:
@@ -14,18 +14,18 @@ permissions:
   contents: read
 
 jobs:
-  # Each change passes the gate. At night, for a tag and on request, the three long tiers run beside it.
-  # Each of their parts is a job, because a whole tier can exceed the limit of six hours.
+  # Every change runs .ci/run. The three long tiers also run nightly, for tags and on demand.
+  # Each of their parts is a separate job, because a whole tier can exceed the six-hour limit.
   plan:
     runs-on: ubuntu-latest
     outputs:
-      parts: ${{ steps.long.outputs.parts || '["gate"]' }}
+      parts: ${{ steps.long.outputs.parts || '["ci"]' }}
     steps:
       - uses: actions/checkout@v4
       - id: long
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
         run: |
-          parts=$(awk '/^[a-z]/ { print $2 }' tests/tiers.txt | jq -Rnc '["gate", "fresh", inputs]')
+          parts=$(awk '/^[a-z]/ { print $2 }' tests/tiers.txt | jq -Rnc '["ci", "fresh", inputs]')
           echo "parts=$parts" >>"$GITHUB_OUTPUT"
 
   test:
@@ -38,12 +38,12 @@ jobs:
     timeout-minutes: 360
     container:
       image: debian:12
-      # Some tests make network and mount namespaces.
+      # Some tests create network and mount namespaces.
       options: --privileged --init
     steps:
       - run: apt-get update && apt-get install -y -q --no-install-recommends bzip2 ca-certificates git
       - uses: actions/checkout@v4
-        with: {fetch-depth: 0}  # The lint looks for the changed files, and the upgrade builds the last release.
+        with: {fetch-depth: 0}  # The lint looks for the changed files, and the upgrade test builds the previous release.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}
@@ -52,16 +52,16 @@ jobs:
       - uses: azure/setup-helm@v4
       - uses: mamba-org/setup-micromamba@v2
 
-      - if: matrix.part == 'gate'
+      - if: matrix.part == 'ci'
         run: .ci/run
-      - if: matrix.part != 'gate'
+      - if: matrix.part != 'ci'
         run: ./dev test ${{ matrix.part }}
-      - if: matrix.part == 'gate' && github.ref_type == 'tag'
+      - if: matrix.part == 'ci' && github.ref_type == 'tag'
         run: ./dev package && ./dev docs
-      - if: matrix.part == 'gate' && github.ref_type == 'tag'
+      - if: matrix.part == 'ci' && github.ref_type == 'tag'
         uses: actions/upload-artifact@v4
         with: {name: release, path: build/dist}
-      - if: matrix.part == 'gate' && github.ref_type == 'tag'
+      - if: matrix.part == 'ci' && github.ref_type == 'tag'
         uses: actions/upload-pages-artifact@v3
         with: {path: build/site}
 
@@ -79,7 +79,7 @@ jobs:
         with: {name: release, path: dist}
       - uses: sigstore/cosign-installer@v4.0.0
       - run: |
-          skopeo login "${REGISTRY:?set this variable of the repository; see packaging/README.md}" \
+          skopeo login "${REGISTRY:?set this repository variable; see packaging/README.md}" \
             --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           cosign login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"

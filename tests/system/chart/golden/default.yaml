@@ -38,8 +38,8 @@ spec:
         - {port: admin, protocol: TCP}
 ---
 # Source: kvd/templates/networkpolicy.yaml
-# Opens the client port of the pods that require TLS and a login. Their label decides, and not the
-# values, because pods of several revisions may run.
+# Opens the client port of the pods that require TLS and authentication. This goes by the pod's label
+# rather than the values, because pods of several revisions may be running.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -182,7 +182,7 @@ metadata:
 
 ---
 # Source: kvd/templates/configmap.yaml
-# Settings that members read again while they run. Changes reach them within two minutes, without a
+# Settings that members reload while they are running. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
 kind: ConfigMap

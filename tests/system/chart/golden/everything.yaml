@@ -178,7 +178,7 @@ metadata:
 
 ---
 # Source: kvd/templates/configmap.yaml
-# Settings that members read again while they run. Changes reach them within two minutes, without a
+# Settings that members reload while they are running. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1
 kind: ConfigMap

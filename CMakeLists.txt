@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(kvd VERSION 0.3.0 LANGUAGES CXX)
+project(kvd VERSION 0.4.0 LANGUAGES CXX)
 
 # A project that includes this one gets only the client, and installs nothing of it. See docs/develop/clients.md#c-client.
 string(COMPARE NOTEQUAL "${PROJECT_SOURCE_DIR}" "${CMAKE_SOURCE_DIR}" included)

@@ -9,9 +9,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -49,9 +49,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -78,9 +78,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -101,9 +101,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 automountServiceAccountToken: false
 
 ---
@@ -119,9 +119,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 type: Opaque
 ---
 # Source: kvd/templates/secrets-generated.yaml
@@ -136,9 +136,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -156,9 +156,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -176,9 +176,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -193,9 +193,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 data:
   kvd.yaml: |
     log-level: info
@@ -214,9 +214,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -234,9 +234,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
@@ -262,9 +262,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -286,9 +286,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   clusterIP: None
   selector:
@@ -314,9 +314,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -350,9 +350,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -376,9 +376,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.3.0
+    helm.sh/chart: kvd-0.4.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -451,8 +451,8 @@ spec:
             fieldRef:
               fieldPath: spec.nodeName
         - name: KVD_HELM_CHART
-          value: kvd-0.3.0.tgz
-        image: kvd:0.3.0
+          value: kvd-0.4.0.tgz
+        image: kvd:0.4.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -599,7 +599,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
-  name: kvd-test-ec6fc0
+  name: kvd-test-9ee349
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -622,7 +622,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: check
-      image: kvd:0.3.0
+      image: kvd:0.4.0
       imagePullPolicy: IfNotPresent
       command: ["/usr/bin/kvctl"]
       args:

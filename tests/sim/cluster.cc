@@ -317,7 +317,7 @@ void Cluster::Start(Host& host) {
 void Cluster::Exit(const Process& process, std::string_view reason) {
   Host& host = *process.host;
   host.refusal = reason;
-  if (host.refusal.find("must join the cluster again") != std::string::npos && !host.rotten) {
+  if (host.refusal.find("must rejoin the cluster") != std::string::npos && !host.rotten) {
     FailRun(fmt::format("{} ended although its disk is intact: {}", host.name, host.refusal));
   }
   if (tracing()) Note(&host, fmt::format("ends: {}", reason));

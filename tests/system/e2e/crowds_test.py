@@ -32,7 +32,7 @@ def assert_all_succeed(member, method, count):
     """`count`: all calls of the method since the member has started."""
     await_condition(f"the end of {count} calls", lambda: calls(member, "handled", method) >= count)
     assert calls(member, "handled", method, grpc_code="OK") == count
-    assert "refused" not in member.cluster.status().stderr
+    assert "rejected" not in member.cluster.status().stderr
 
 
 def deletions(count):

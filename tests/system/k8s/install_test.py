@@ -184,7 +184,7 @@ def test_install_from_a_backup_of_etcd(release, report):
             capture_output=True,
         )
 
-    if b"is cut off" not in (sent := send(backup[:-100])).stderr:
+    if b"is truncated" not in (sent := send(backup[:-100])).stderr:
         raise AssertionError(f"a part of the backup was not refused as such: {sent.stderr}")
     if (sent := send(backup)).returncode != 0:
         raise AssertionError(f"the backup was refused: {sent.stderr}")

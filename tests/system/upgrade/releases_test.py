@@ -123,7 +123,7 @@ def test_a_new_cluster_starts_at_the_newest_version_of_its_founders(new_cluster)
     cluster = new_cluster(3)
     cluster.program = NEXT
     version = await_raised(cluster.start())
-    raises = re.findall(r"machine version (\d+): raising", "".join(member.log() for member in cluster.members))
+    raises = re.findall(r"version (\d+); raising", "".join(member.log() for member in cluster.members))
     assert set(raises) == {str(version)}
 
 

@@ -79,7 +79,7 @@ absl::Status VerifyNewest(char** argv) {
   // Check that a file:// URL still names the directory that the member saw. One check is enough:
   // now that the store has read objects, it detects on its own if the directory is replaced.
   if (IdentifyFolder(argv[1]) != argv[5]) {
-    return Unavailable("{} now refers to a different directory", argv[1]);
+    return Unavailable("{} now points to a different directory", argv[1]);
   }
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};

@@ -51,7 +51,7 @@ class CommandWork {
     if (!counts_bytes() || deletion_bytes_ <= *limits_->deletion_bytes) return absl::OkStatus();
     return ResourceExhausted(
         "deleting these keys needs more than {} bytes of memory (the per-request limit); nothing "
-        "was changed; delete them in batches, for example with \"kvctl del --in-parts\"",
+        "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
         *limits_->deletion_bytes);
   }
   absl::Status KeepValue(const KeyRecord& record) {

@@ -400,7 +400,7 @@ cluster::BackupVerdict DecideForRestoreFrom(const std::vector<cluster::BackupEnd
         "remove the --restore-* flags, and follow \"kvctl recover plan\"",
         has_only_source
             ? fmt::format("To restore anyway, add --restore-cluster-id={:x}", end.cluster_id)
-            : fmt::format("To restore anyway and lose that cluster's writes, move the directory "
+            : fmt::format("To restore anyway and lose that cluster's writes, move the folder "
                           "{:016x} out of the backup",
                           end.cluster_id));
   }
@@ -523,7 +523,7 @@ cluster::BackupVerdict DecideFromBackup(const DiskFacts& facts, const cluster::R
         "kvd cannot read the backup: " + end.error,
         end.cluster_id == 0
             ? "correct that error"
-            : "correct that error, or move that cluster's directory out of the backup");
+            : "correct that error, or move that cluster's folder out of the backup");
   }
   if (config.restore.fetches_backup()) return DecideForRestoreFrom(ends, config);
   const std::vector<recovery::Backup> candidates = recovery::RestoreCandidates(ToApi(seen));

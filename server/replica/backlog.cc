@@ -31,7 +31,7 @@ absl::Status Backlog::Append(const raft::BacklogEntries& kept) {
   }
   // Leave most of the free space to the log and the state.
   if (const uint64_t free = FreeDiskBytes(env_, path_); bytes_ > free / 4) {
-    return ResourceExhausted("disk almost full: {} uses {} bytes, and only {} bytes are free",
+    return ResourceExhausted("{} uses {} bytes, more than 25% of the {} bytes free on its disk",
                              path_, bytes_, free);
   }
   std::string bytes;

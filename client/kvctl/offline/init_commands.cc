@@ -573,7 +573,7 @@ Outcome RevokeCertificates(const FolderArguments& arguments) {
       arguments,
       fmt::format(
           "{} now lists {} certificate{} of {}.\n"
-          "Copy this file to each host, because members accept them until they have it.\n"
+          "Copy this file to each host. Until then, the revocation has no effect there.\n"
           "If the hosts' kvd.yaml lacks this line, add it and restart the members one at a time:\n"
           "  client-crl-file: /etc/kvd/ca.crl\n",
           folder.Path("ca.crl"), count, count == 1 ? "" : "s", holder.name),

@@ -104,7 +104,7 @@ struct RevertArguments : RangeArguments, ScratchArguments {
   std::optional<int64_t> rev = Bind(&rev, "rev", "revision to revert to");
   bool dry_run = Bind(&dry_run, "dry-run", "print the full plan without changing anything");
   bool without_lease = Bind(&without_lease, "without-lease",
-                            "restore keys whose lease no longer exists without a lease");
+                            "restore a key without a lease if its lease no longer exists");
   bool only_missing = Bind(&only_missing, "only-missing",
                            "only restore deleted keys; leave existing keys unchanged");
   std::optional<std::string> from_backup =

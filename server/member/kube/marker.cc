@@ -103,8 +103,9 @@ absl::Status ConfigMapMarker::Check(const absl::StatusOr<ApiResponse>& answer) c
     return Unavailable("cannot access the ConfigMap {}: {}", options_.name, Describe(*answer));
   }
   return NotFound(
-      "the ConfigMap {0}, which records whether a cluster exists, is missing. Next: run \"kubectl "
-      "create configmap -n {1} {0}\". If a cluster has existed before, add its ID with "
+      "the ConfigMap {0}, which records whether a cluster exists, is missing. Next: if there has "
+      "never been a cluster, run \"kubectl create configmap -n {1} {0}\". Otherwise, run that "
+      "command with the cluster's ID: "
       "--from-literal=clusterId=ID --from-literal=phase=formed",
       options_.name, options_.name_space);
 }

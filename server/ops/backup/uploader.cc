@@ -98,7 +98,7 @@ void Uploader::Round() {
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? head_authenticity_ : status));
   if (error.empty() && !published_.error.empty()) {
-    spdlog::info("backup: the backup storage has recovered");
+    spdlog::info("backup: the backup store has recovered");
   }
   published_ = {.head = stored_,
                 .complete_at = complete ? parts_.Now() : published_.complete_at,
@@ -292,7 +292,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   // The stored `head` went backwards, because of a delayed write or lost objects. Clear the
   // findings of the base manager, so that it checks the store again.
   if (!is_authentic) {
-    spdlog::warn("backup: {}; check that the backup storage is intact and mounted",
+    spdlog::warn("backup: {}; check that the backup store is intact and mounted",
                  Message(found.authentic));
   }
   bases_.Follow(std::nullopt);

@@ -97,7 +97,7 @@ def test_a_leftover_restore_from_does_not_hide_newer_data(folder):
         lose_disk(cluster)
         cluster.flags = leftover
         member.start()
-        await_status(cluster, f"move the directory {newer.zfill(16)}")
+        await_status(cluster, f"move the folder {newer.zfill(16)}")
         shutil.move(folder / "backup" / newer.zfill(16), folder / "aside")
         cluster.await_healthy()
         assert value(cluster) == "old"

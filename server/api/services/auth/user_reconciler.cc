@@ -255,7 +255,7 @@ Task<> UserReconciler::Propose(const Users& state, const UserDeclaration& change
   CO_RETURN_IF_ERROR(DeclareUsers(after, changes));
   if (kv::Encode(after).size() > std::max(kUsersBytesMax, kv::Encode(state).size())) {
     co_return FailedPrecondition(
-        "users and roles are limited to {} bytes in total; delete some of them", kUsersBytesMax);
+        "users and roles would exceed the limit of {} bytes; delete some first", kUsersBytesMax);
   }
   const ProposalResult result = co_await Await<ProposalResult>([&](auto done) {
     parts_.replica.Propose(EncodeCommand(kvd::internal::DECLARE_USERS, changes.SerializeAsString(),

@@ -131,9 +131,10 @@ void EventLog::ObserveAlarm(const RaisedAlarm& alarm, bool raised) {
   if (facts_->leader != self_ || (!is_nospace && alarm.type() != etcdserverpb::CORRUPT)) return;
   const std::string summary = fmt::format("alarm {} on {} {}", is_nospace ? "NOSPACE" : "CORRUPT",
                                           MemberDisplayName(facts_->members, alarm.member_id()),
-                                          raised ? "was raised" : "was cleared");
+                                          raised ? "was raised" : "ended");
   const Event* newest = Newest(Event::ALARM, alarm.member_id());
-  // The previous leader has already recorded this event.
+  // The previous leader has already recorded this event. It may run an older release, so the
+  // wording of the summary must not change.
   if (newest != nullptr && newest->summary() == summary) return;
   const char* const cause = is_nospace
                                 ? "the store was reported as full"

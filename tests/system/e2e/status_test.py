@@ -153,7 +153,7 @@ def test_changes_of_members_and_alarms_are_listed_once_until_all_members_stop(ne
     Client(m1).do("Maintenance/Alarm", action="ACTIVATE", memberID=7, alarm="CORRUPT")
     await_event(cluster, "alarm CORRUPT on 7 was raised")
     cluster.kvctl("alarm", "disarm")
-    await_event(cluster, "alarm CORRUPT on 7 was cleared")
+    await_event(cluster, "alarm CORRUPT on 7 ended")
     m2, _ = join(cluster, "m2")
     await_event(cluster, "member m2 became a voter")
     remove = ["member", "remove", f"{ids_by_name(cluster)['m2']:x}"]

@@ -139,7 +139,7 @@ def changes(page, member):
     page.press("Delete")
     page.see("#saved")
     page.open(member, "keys?deleted=1&key=/config/shop")
-    page.see("#tree", "A deleted key")
+    page.see("#tree", "Deleted keys are listed")
     yield "deleted"
 
 

@@ -93,7 +93,7 @@ def test_only_valid_client_certificates_are_accepted(node):
         (None, "did not provide a certificate", "requires a client certificate; set --cert and --key"),
         (node.ca.issue("old", dates=PAST), "certificate has expired", "in --cert has expired"),
         (node.ca.issue("early", dates=FUTURE), "certificate is not yet valid", "in --cert is not yet valid"),
-        (revoked, "certificate was revoked", "in --cert was revoked"),
+        (revoked, "certificate has been revoked", "in --cert was revoked"),
         (
             node.ca.issue("web", extension="extendedKeyUsage=serverAuth"),
             "wrong extended key usage",
@@ -190,7 +190,7 @@ def test_revoking_a_certificate_ends_its_connections_also_if_the_list_has_expire
     )
     assert thief.call(*PUT)
     shutil.copy(node.ca.revoke(stolen, dates=PAST), node.ca.folder / "der")
-    node.member.await_log("closed connection from client 127.0.0.1: its certificate was revoked")
+    node.member.await_log("closed connection from client 127.0.0.1: its certificate has been revoked")
     node.member.await_log("the revocation list .* expired at 2021")
     with pytest.raises(OSError):
         thief.call(*PUT)
@@ -254,7 +254,7 @@ def test_expiry_stops_new_connections_but_only_revocation_closes_open_ones(node,
     node.member.await_log("closed connection from client 127.0.0.1", 2)
     assert connections[1].call(*PUT)
     assert watch.read_answer().events[0].kv.value == b"v"
-    node.member.await_log("closed connection from client 127.0.0.1: its certificate was revoked")
+    node.member.await_log("closed connection from client 127.0.0.1: its certificate has been revoked")
     for connection in connections[0], connections[2]:
         with pytest.raises(OSError):
             connection.call(*PUT)

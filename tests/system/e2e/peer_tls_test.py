@@ -243,7 +243,7 @@ def test_certificates(peers):
     far = peers.ca.issue("far", "DNS:far.example")
     assert answer_of(first, peers.ca.context(far))  # The source address does not count.
     peers.ca.revoke(pairs[2])
-    first.await_log("lost the connection to member .*: its certificate was revoked")
+    first.await_log("lost the connection to member .*: its certificate has been revoked")
     last.kill()
     last.start(*peers.certificate(far))
     first.await_log("cannot connect to member .*hostname mismatch")

@@ -244,7 +244,7 @@ class BootstrapVocabulary {
   std::string Shorten(const std::string& text) {
     std::string out;
     for (size_t begin = 0; begin < text.size();) {
-      const size_t end = std::min(text.find_first_of(" \",;:.", begin), text.size());
+      const size_t end = std::min(text.find_first_of(" \",;:.()", begin), text.size());
       const std::string word = text.substr(begin, end - begin);
       const bool hex =
           word.size() >= 12 && word.find_first_not_of("0123456789abcdef") == std::string::npos;

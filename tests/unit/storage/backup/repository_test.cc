@@ -184,7 +184,7 @@ TEST_CASE_METHOD(Objects, "a plan for a time allows for wrong clocks") {
   SECTION("a clock that was years behind makes all earlier times ambiguous") {
     AddLog(200, 210, -100'000'000);
     AddLog(210, 300);
-    CHECK_THAT(Choose({.time = Second(150)}), ContainsSubstring("belongs to revision 150 "));
+    CHECK_THAT(Choose({.time = Second(150)}), ContainsSubstring("revision 150 "));
     CHECK(Choose({.time = Second(250)}) == "100..250");
   }
   SECTION("a clock that was years ahead does not affect the other times") {

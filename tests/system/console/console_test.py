@@ -118,7 +118,7 @@ def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
     page, m1, _ = console.start(members=3)
     _, m2, m3 = console.cluster.members
     page.open(m1)
-    page.see(".verdict.good", "healthy", "3 of 3 voters up", "can lose 1 voter")
+    page.see(".verdict.good", "healthy", "3 of 3 voters up", "losing 1 voter")
     page.see(".member", "Leader", "Version", "Lag", "Memory", "Disk", "Sync", "% used", "Round trips")
     page.see("#events", "m3 started", "became leader at term")
     page.see(".backup", "Continuous backup is off")
@@ -446,9 +446,9 @@ def test_search_and_restore_an_old_version_of_a_deleted_key(console):
     assert page.texts(".entry") == ["a/Shop/1"]
     page.press("Deleted")
     page.click("c/workshop")
-    page.see("#value", "Revision 6 deleted", "second life")
+    page.see("#value", "deleted at revision 6", "second life")
     page.press("Older")
-    page.see("#value", "Revision 4 deleted", "first life")
+    page.see("#value", "deleted at revision 4", "first life")
     page.press("Restore this version", "Create")
     page.see("#tree", "No deleted key matches")
     assert client.get("c/workshop") == (b"first life", 0)

@@ -52,7 +52,7 @@ def test_a_first_member_that_lost_its_disk_stops_and_rejoins_as_advised(new_clus
         member.start()
     cluster.await_healthy(others)
 
-    assert f"{first.data_dir}." in error
+    assert f"{first.data_dir} is mounted" in error
     move, remove, add = re.findall(r"^    (?:kvctl )?(.*)$", error, re.M)
     subprocess.run(move, shell=True, check=True)
     for command in remove, add:  # A change is refused until the members have been connected for a while.

@@ -635,7 +635,7 @@ def test_defrag_explains_itself_on_a_terminal(cli, new_cluster):
 
 
 def test_a_file_that_cannot_be_read_is_an_error(cli):
-    for path, reason in (cli.folder, "Is a directory"), ("/dev/zero", "larger than 64 MiB"):
+    for path, reason in (cli.folder, "Is a directory"), ("/dev/zero", "file is larger than 64 MiB"):
         for flag in "--cacert", "--cert", "--key", "--password-file":
             assert (
                 cli.run_kvctl("get", "k", "--user=u", flag, path, code=128).stderr

@@ -210,9 +210,9 @@ def test_a_running_cluster_gets_a_secret_and_requires_tls(peers, stack):
 def test_weak_keys_are_refused(peers):
     member = peers.members[0]
     for keys, error in (
-        ([""], "has 0 keys"),
-        ([peers.key] * 3, "has 3 keys"),
-        ([peers.key, peers.key[:62]], "key 2 has 31 bytes"),
+        ([""], "0 keys"),
+        ([peers.key] * 3, "3 keys"),
+        ([peers.key, peers.key[:62]], "key 2 is too short (31 bytes"),
         (["my password!"], "neither"),
         (["ab" * 32], "not random"),
         ([bytes(range(32)).hex()], "not random"),

@@ -144,7 +144,7 @@ def test_status_finds_a_wrong_checksum(backups):
 def test_etcdutl_says_what_it_cannot_do(new_cluster, folder):
     cluster = new_cluster(1).start()
     done = run(alias("etcdutl"), "migrate", "--data-dir", cluster.members[0].data_dir, "--target-version=3.6")
-    assert done.returncode == 1 and "restore a backup" in done.stderr
+    assert done.returncode == 1 and "restore a snapshot" in done.stderr
     cluster.kvctl("snapshot", "save", str(folder / "kvd.db"))
     done = run(alias("etcdutl"), "hashkv", folder / "kvd.db")
     assert done.returncode == 1 and "kvctl snapshot convert" in done.stderr

@@ -166,7 +166,7 @@ def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     member.start()
     advice = await_advice(cluster, "No other member has a healthy copy")
     assert path.name in advice
-    assert "damaged" in cluster.kvctl("put", "k150", "x", check=False, timeout="2s").stderr
+    assert "corrupt" in cluster.kvctl("put", "k150", "x", check=False, timeout="2s").stderr
     cluster.kvctl("put", "later", "x")
     assert cluster.kvctl("get", "later").stdout == "x"
     assert fetch(member, "/readyz")[0] == 200

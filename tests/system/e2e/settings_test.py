@@ -231,7 +231,7 @@ def test_log_files(new_cluster):
         )
         cluster.await_healthy()
         member.stop()
-        assert re.search(r"(?s)\A\S+ warning .* ignores compress\n.* info stopped\n\Z", log.read_text())
+        assert re.search(r"(?s)\A\S+ warning .* ignoring compress\n.* info stopped\n\Z", log.read_text())
     assert {path.name: path.read_text()[0] for path in cluster.folder.glob("kvd.*.log")} == {
         "kvd.1.log": "c",
         "kvd.2.log": "b",

@@ -103,7 +103,7 @@ def test_the_voter_limit_changes_with_the_flags_of_all_members_but_not_with_the_
             restart(cluster, member)
         await_standbys(cluster, 5 - limit)
         await_condition(f"{limit} voters", lambda: len(voters(cluster) or []) == limit)  # noqa: B023
-    assert "--max-voters" not in status_text(cluster)
+    assert "disagree on the voter limit" not in status_text(cluster)
 
 
 def test_a_standby_of_a_single_voter_returns_at_a_new_address(start):
@@ -221,7 +221,7 @@ def test_a_full_and_a_hanging_standby_stop_no_write(start):
     await_condition("the reason", lambda: "standby's --quota-backend-bytes" in fetch(full, "/readyz?verbose")[1])
     assert "space exceeded" in Client(full).ask("KV/Put", key="k")
     assert not Client(voting[0]).do("Maintenance/Alarm").alarms
-    text = await_condition("the problems", lambda: "of standby m4" in (said := status_text(cluster)) and said)
+    text = await_condition("the problems", lambda: "standby m4 has used" in (said := status_text(cluster)) and said)
     assert "standby m5 is down" in text and "compaction" not in text
     hanging.signal(signal.SIGCONT)
     await_readiness(hanging, 200)

@@ -19,7 +19,7 @@ constexpr std::string_view kEscapedPercent = "%25";
 // zone must be escaped as %25 in a URL (RFC 6874); in a plain host:port, escaping is optional.
 absl::StatusOr<std::string> ParseIpv6(std::string_view text, bool in_url) {
   const size_t percent = std::min(text.find('%'), text.size());
-  const std::string address = absl::AsciiStrToLower(std::string(text.substr(0, percent)));
+  std::string address = absl::AsciiStrToLower(std::string(text.substr(0, percent)));
   if (in6_addr parsed{}; inet_pton(AF_INET6, address.c_str(), &parsed) != 1) {
     return absl::InvalidArgumentError("has an invalid IPv6 address");
   }

@@ -187,6 +187,11 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& 
   }
 }
 
+bool RevokesPermissions(const std::shared_ptr<const Users>& before,
+                        const std::shared_ptr<const Users>& after) {
+  return after != before && !OnlyAddsPermissions(*before, *after);
+}
+
 }  // namespace
 
 absl::Status KvStateMachine::Create(const KvStateMachineOptions& options, Position at,
@@ -378,8 +383,7 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   if (!Require(map->Commit(std::move(batch), applied, digest))) return {};
   // Flush if a permission was revoked. Otherwise a crash could undo the revocation, and
   // serializable reads would use the old permission until the log is replayed.
-  const bool revokes_permissions =
-      pending_.users != users_before && !OnlyAddsPermissions(*users_before, *pending_.users);
+  const bool revokes_permissions = RevokesPermissions(users_before, pending_.users);
   // Also flush a new cluster version, because the next release may not support the old one.
   if (revokes_permissions || pending_.cluster_version != version_before) Require(map->Flush());
   if (changes_metadata) store_.PublishMetadata(pending_);

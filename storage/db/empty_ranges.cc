@@ -58,9 +58,10 @@ void EmptyRanges::Add(const Range& range, Sequence at, Sequence oldest) {
 
   // Merge adjacent ranges once all snapshots can use both.
   Sequence mergeable_through = oldest;
-  if (put_count_ > kMergeDelayPuts)
+  if (put_count_ > kMergeDelayPuts) {
     mergeable_through =
         std::max(oldest, puts_[(put_count_ - kMergeDelayPuts) % kRecentPutsMax].sequence);
+  }
   for (auto left = FirstEndingAtOrAfter(range.lower);
        left != ranges_.end() && left->first < range.upper;) {
     const auto right = std::next(left);

@@ -75,7 +75,9 @@ Outcome ChangeMember(const Arguments& arguments, const Session& session, const M
 std::string AddedText(const std::string& name, const pb::MemberAddResponse& response) {
   const pb::Member& added = response.member();
   std::vector<std::string> cluster;
-  for (const std::string& url : added.peerurls()) cluster.push_back(name + "=" + url);
+  for (const std::string& url : added.peerurls()) {
+    cluster.push_back(fmt::format("{}={}", name, url));
+  }
   for (const pb::Member& member : response.members()) {
     // A member without a name has not started yet.
     if (member.id() == added.id() || member.name().empty()) continue;

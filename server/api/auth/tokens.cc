@@ -147,7 +147,7 @@ absl::StatusOr<std::string> TokenProvider::Issue(const Principal& principal, abs
     if (const auto token = recent_jwts_.find(cache_key); token != recent_jwts_.end())
       return token->second;
   }
-  ASSIGN_OR_RETURN(const std::string token,
+  ASSIGN_OR_RETURN(std::string token,
                    parts_.jwt->Sign({principal.user, principal.revision, now + settings_.jwt->ttl,
                                      ClusterClaim(parts_.cluster_id)}));
   const MutexLock lock(mutex_);

@@ -235,10 +235,9 @@ WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& c
           .deletion_bytes_max = parts.options.deletion_bytes_max};
 }
 
-template <typename Request, typename Response>
-void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                     Received<Request> request, const AdmittedWrite& admitted, bool ttl_puts,
-                     Done<Encoded<Response>> done) {
+template <typename Request>
+std::string EncodeWrite(const KvService::Parts& parts, Received<Request> request,
+                        const AdmittedWrite& admitted, bool ttl_puts) {
   auto kind = kvd::internal::DELETE_RANGE;
   if constexpr (std::is_same_v<Request, PutRequest>) kind = kvd::internal::PUT;
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
@@ -250,8 +249,7 @@ void ProposeAdmitted(const KvService::Parts& parts, Throttle& throttle, const Ca
     command += EncodeLimits(admitted.limits.value_or(WorkLimits()), parts.store.cluster_version());
   }
   if (ttl_puts) command += EncodeTtlPuts();
-  parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
-                                 std::move(done));
+  return command;
 }
 
 // Dry-runs a write on a ReadScheduler thread. Returns how to propose it, or the finished response
@@ -298,7 +296,9 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
   call.timeout -= parts.runtime.Uptime() - began;
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
-    ProposeAdmitted(parts, throttle, call, std::move(request), admitted, ttl_puts, std::move(done));
+    std::string command = EncodeWrite(parts, std::move(request), admitted, ttl_puts);
+    parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
+                                   std::move(done));
   });
 }
 
@@ -315,8 +315,9 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
   // Propose the write at once if it can be admitted without a dry run.
   if (const auto admitted =
           AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
-    return ProposeAdmitted(parts, throttle, call, std::move(request), *admitted, ttl_puts,
-                           std::move(done));
+    std::string command = EncodeWrite(parts, std::move(request), *admitted, ttl_puts);
+    return parts.context.ProposeThrottled(throttle, call, admitted->cost, std::move(command),
+                                          std::move(done));
   }
   DryRunThenPropose<Response>(parts, throttle, call, std::move(request), ttl_puts)
       .Start(std::move(done));

@@ -68,6 +68,12 @@ std::string IdentifyFolder(const std::string& url) {
   return fmt::format("{}:{}", about.st_dev, about.st_ino);
 }
 
+// Fails unless a file:// URL still names the directory that the member identified as `folder`.
+absl::Status CheckSameFolder(const std::string& url, std::string_view folder) {
+  if (IdentifyFolder(url) == folder) return absl::OkStatus();
+  return Unavailable("{} now points to a different directory", url);
+}
+
 absl::Status VerifyNewest(char** argv) {
   ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessEnvironment(), nullptr));
   ASSIGN_OR_RETURN(
@@ -76,14 +82,13 @@ absl::Status VerifyNewest(char** argv) {
   // Inspect excludes unusable objects from the restore. Ignore its list of them, because the member
   // reports them itself, and they may be forged objects that never belonged to the backup.
   RETURN_IF_ERROR(planner.Inspect().status());
-  // Check that a file:// URL still names the directory that the member saw. One check is enough:
-  // now that the store has read objects, it detects on its own if the directory is replaced.
-  if (IdentifyFolder(argv[1]) != argv[5]) {
-    return Unavailable("{} now points to a different directory", argv[1]);
-  }
+  RETURN_IF_ERROR(CheckSameFolder(argv[1], argv[5]));
   const backup::ReplayOptions options{
       .env = rocksdb::Env::Default(), .directory = argv[4], .verify = true};
   ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
+  // The store rejects a directory that lacks what it has read, but it would still
+  // accept a copy, which must not get the record of this verification.
+  RETURN_IF_ERROR(CheckSameFolder(argv[1], argv[5]));
   return replay->RecordVerification(absl::Now());
 }
 

@@ -396,14 +396,12 @@ void CallSession::Read(HttpCall& call, HttpCall::Next next) {
   KV_CHECK(!call.next_, "a service began a read before its previous one was answered");
   // The service gets no messages while the credentials are being checked.
   const bool is_held_back = call.authenticating_ && call.open_ && !call.ended_;
-  if (is_held_back) {
-    call.next_ = std::move(next);
-  } else if (call.in_.count() > 0) {
+  if (!is_held_back && call.in_.count() > 0) {
     PassMessage(call, std::move(next));
     call.Recount();
     OpenWindow(call);
     SendSoon();
-  } else if (!call.open_ || call.in_closed_ || call.ended_) {
+  } else if (!is_held_back && (!call.open_ || call.in_closed_ || call.ended_)) {
     loop_->Defer(std::move(next), std::nullopt);
   } else {
     call.next_ = std::move(next);

@@ -73,6 +73,8 @@ class Release:
         for folder in "include", "lib", "share":
             shutil.copytree(self.binaries.parent / folder, source / "client" / folder)
         run("strip", "--strip-debug", "--enable-deterministic-archives", source / "client/lib/libkvd_client.a")
+        for path in source.rglob("*"):  # dpkg would keep a checkout's timestamps if they are older than the commit.
+            os.utime(path, (self.time, self.time))
         run("dpkg-buildpackage", "--build=binary", "--no-sign", cwd=source)
         for package in work.glob("*.deb"):
             shutil.move(package, self.dist)

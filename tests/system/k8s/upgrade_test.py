@@ -49,41 +49,38 @@ def assert_tenant_is_limited(release):
 
 @pytest.mark.needs("weed")
 def test_upgrade_with_a_rollback(baseline, monkeypatch, options, release, report, stack):
-    """The cluster has users, a quota, a standby and a continuous backup."""
+    """The cluster has users, a quota, standbys and a continuous backup."""
     old, new = options.baseline_image, options.image
     url, ca = stack.enter_context(s3_server())
-    values = backup_values(release, url, ca) | {
-        "replicaCount": 4,
-        "config": {"max-voters": 3, "standby-learners": True},
-        "auth": {"enabled": True},
-    }
-    release.install(**baseline, **values)
+    values = backup_values(release, url, ca) | {"replicaCount": 5, "auth": {"enabled": True}}
+    release.install(**baseline, **values, membership={"maxVoters": 3, "standbyLearners": True})
+    values["config"] = {"max-voters": 3, "standby-learners": True}  # The new chart has no `membership`.
     monkeypatch.setenv("KVCTL_USER", f"root:{read_secret(release, 'kvd-root')['password']}")
     await_kvctl(release, "kvd-0", "user", "add", "tenant:secret", "--prefix=tenant/")
     in_pod(release, "kvd-0", "quota", "set", "tenant/", "--keys=1")
     cluster, ids = release.cluster_id(), release.ids()
 
-    def check(*images):
-        await_images(release, *images)
+    def check(first, others):
+        await_images(release, first, *[others] * 4)
         settle(load)
         assert_tenant_is_limited(release)
 
     with release.load() as load:
-        check(old, old, old, old)
+        check(old, old)
         release.install(**values, updateStrategy={"partition": 1})
-        check(old, new, new, new)
+        check(old, new)
         sh(release.helm, "rollback", "kvd", "-n", release.namespace, "--wait")
-        check(old, old, old, old)
+        check(old, old)
         release.install(**values, updateStrategy={"partition": 1})
-        check(old, new, new, new)
+        check(old, new)
         release.k("delete", "pod", "kvd-0")  # The old release must start with the settings of the new chart.
-        check(old, new, new, new)
+        check(old, new)
         release.install(**values)
-        await_upgraded(release, pods=4)
-        check(new, new, new, new)
+        await_upgraded(release, pods=5)
+        check(new, new)
     assert not load.faults, "; ".join(load.faults)
     assert (release.cluster_id(), release.ids()) == (cluster, ids), "the cluster or a member was replaced"
-    assert sum(member.get("isLearner", False) for member in release.members()) == 1 and not release.restarts()
+    assert sum(member.get("isLearner", False) for member in release.members()) == 2 and not release.restarts()
 
     def backed_up():
         exported = in_pod(release, "kvd-0", "backup", "export", "--prefix", load.prefix).stdout

@@ -161,7 +161,7 @@ def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
 
     assert "lists 2 certificates of cart" in run("rm kvd-cluster/ca.crl; kvctl cert revoke cart")
     for copy in "older/cart", "newer/cart", "older/root", "newer/root":
-        await_condition(f"the refusal of {copy}", lambda: "revoked" in get_with(copy))
+        await_condition(f"the refusal of {copy}", lambda: "was revoked" in get_with(copy))
     assert "cart" not in run("kvctl cert renew")
     assert "remains valid" in run(
         blocks("docs/operate/security.md", "Replace the CA")[0] + "kvctl cert revoke root", False

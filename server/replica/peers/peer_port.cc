@@ -272,8 +272,8 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
 std::string PeerPort::CheckHandshake(const pb::Handshake& theirs) const {
   const Index acknowledged = AcknowledgedBy(theirs.member_id());
   MutexLock lock(mutex_);
-  if (stopping_) return "the remote member is shutting down";
-  if (handlers_ == nullptr) return "the remote member is still starting";
+  if (stopping_) return "the receiving member is shutting down";
+  if (handlers_ == nullptr) return "the receiving member is still starting";
   const bool wrong_member = theirs.to_member_id() != self_.member_id;
   const bool wrong_disk =
       !theirs.to_node_uuid().empty() && theirs.to_node_uuid() != self_.node_uuid;

@@ -140,7 +140,7 @@ class SnapshotReceivers::Download final : public Connection::Handler,
     if (receiver_ == nullptr) {
       if (std::string refusal = Begin(chunk); !refusal.empty()) return Reject(std::move(refusal));
       const auto handlers = port().handlers();
-      if (handlers == nullptr) return Reject("the remote member is shutting down");
+      if (handlers == nullptr) return Reject("the receiving member is shutting down");
       return handlers->verify_snapshot(from_, [self = shared_from_this()](bool confirmed) {
         self->port().disk().Post([self, confirmed] {
           if (confirmed) return self->Resume();

@@ -119,8 +119,12 @@ class Release:
         await_condition(f"{count} ready pods", all_ready)
 
     def members(self):
+        """Returns [] if the cluster doesn't respond, so that callers can poll."""
         result = kvctl(self.endpoint(), "member", "list", "-w", "json")
-        return json.loads(result.stdout).get("members", []) if result.returncode == 0 else []
+        if result.returncode != 0:
+            print(f"member list failed at {time.strftime('%T')}: {result.stderr.strip()}")
+            return []
+        return json.loads(result.stdout).get("members", [])
 
     def ids(self):
         return {member["name"]: member["ID"] for member in self.members()}

@@ -1,6 +1,7 @@
 """Connects applications as the pages say. README.md explains how to run these tests."""
 
 import contextlib
+import itertools
 import json
 import os
 import subprocess
@@ -66,18 +67,26 @@ def test_readme_and_quickstart(registry, release, stack, folder, report):
     report(f"the first put came {took:.0f} s after the first helm command")
 
 
-def cut_off(stack, options, release, pod):
-    """Drops the pod's peer traffic until `stack` is closed. Clients and the kubelet still reach it."""
+def cut_off(stack, options, release, pod, one_way=False):
+    """Drops the pod's peer traffic until `stack` is closed. Clients and the kubelet still reach it.
+
+    With `one_way`, it only drops the packets that the pod sends.
+    """
     iptables = (os.path.join(options.chaos, "node"), "exec", release.node_of(pod).removeprefix("node"), "iptables")
     address = release.pods()[pod]["status"]["podIP"]
-    for side in "--sport", "--dport":
-        rule = ("FORWARD", "-s", address, "-p", "tcp", side, "2380", "-j", "DROP")
+    directions = ["--source"] if one_way else ["--source", "--destination"]
+    for direction, side in itertools.product(directions, ["--sport", "--dport"]):
+        rule = ("FORWARD", direction, address, "-p", "tcp", side, "2380", "-j", "DROP")
         sh(*iptables, "-I", *rule)
         stack.callback(sh, *iptables, "-D", *rule)
 
 
+@pytest.mark.usefixtures("chaos_driver")
+@pytest.mark.parametrize("kind", ["full", "one_way"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_partition_moves_only_the_clients_of_that_pod(chaos_driver, options, release, stack, report, role):
+def test_a_partition_moves_only_the_clients_of_that_pod(options, release, stack, report, role, kind):
+    # In a one-way partition, the pod can still hear from a leader until its connections time out after 5 s.
+    seconds_max = 15 if kind == "one_way" else 10
     release.install(spread={"mode": "hard"})
     writers = {
         name: PersistentWriter(release.endpoint()).move_to(f"{pod['status']['podIP']}:2379")
@@ -88,13 +97,13 @@ def test_a_partition_moves_only_the_clients_of_that_pod(chaos_driver, options, r
     moving = writers.pop(victim)
     connections = [writer.connection for writer in writers.values()]
     with Load(*(writer.put for writer in writers.values()), pause=0.1) as others:
-        cut_off(stack, options, release, victim)
+        cut_off(stack, options, release, victim, one_way=kind == "one_way")
         began = time.monotonic()
         with Load(moving.put, pause=0.1) as load:
             load.await_more(1)
             took = time.monotonic() - began
         others.await_more(10)
-    assert moving.failed > 0 and took < 10
+    assert moving.failed > 0 and took < seconds_max
     assert [writer.connection for writer in writers.values()] == connections
     report(f"puts succeeded again after {took:.1f} s")
 

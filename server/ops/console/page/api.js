@@ -16,7 +16,7 @@ const setSession = value => sessionStorage.setItem(SESSION_ITEM, JSON.stringify(
 export const needsLogin = error =>
   error.code === UNAUTHENTICATED || /user name is empty|revision of auth store is old/.test(error.message);
 
-// Whether a failed write was certainly not applied. The codes are those of docs/reference/api.md, "Did a failed write happen?".
+// Whether a failed write was certainly not applied. The codes are those of docs/reference/api.md, "Was a failed write applied?".
 export const wasNotApplied = error =>
   [3, 5, 6, 7, 8, 9, 11, 12, 15, 16].includes(error.code) || error.message === 'etcdserver: no leader';
 

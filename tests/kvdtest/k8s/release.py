@@ -118,13 +118,20 @@ class Release:
 
         await_condition(f"{count} ready pods", all_ready)
 
+    def member_list(self):
+        """Waits for a response, because kube-proxy can take seconds to route the Service to a pod that is ready."""
+        result = None
+
+        def responds():
+            nonlocal result
+            result = kvctl(self.endpoint(), "member", "list", "-w", "json")
+            return result.returncode == 0 or result.stderr.strip()
+
+        await_condition("the member list", responds)
+        return json.loads(result.stdout)
+
     def members(self):
-        """Returns [] if the cluster doesn't respond, so that callers can poll."""
-        result = kvctl(self.endpoint(), "member", "list", "-w", "json")
-        if result.returncode != 0:
-            print(f"member list failed at {time.strftime('%T')}: {result.stderr.strip()}")
-            return []
-        return json.loads(result.stdout).get("members", [])
+        return self.member_list().get("members", [])
 
     def ids(self):
         return {member["name"]: member["ID"] for member in self.members()}
@@ -143,9 +150,7 @@ class Release:
         return time.monotonic() - began
 
     def cluster_id(self):
-        result = kvctl(self.endpoint(), "member", "list", "-w", "json", timeout="30s")
-        assert result.returncode == 0, f"no member list: {result.stderr}"
-        return json.loads(result.stdout)["header"]["cluster_id"]
+        return self.member_list()["header"]["cluster_id"]
 
     def leader(self):
         """The name of the pod that leads."""

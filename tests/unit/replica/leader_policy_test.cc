@@ -211,6 +211,11 @@ TEST_CASE_METHOD(Policies, "ten minutes of overload cause one transfer") {
   CHECK(Run(30, LateLeader(1.5, 100)) == 1);  // The cooldown has ended.
 }
 
+TEST_CASE_METHOD(Policies, "overload causes one transfer even if every priority is 0") {
+  for (auto& [id, health_stats] : facts.health_stats) health_stats.priority = 0;
+  CHECK(Run(600, LateLeader(1.5, 100)) == 1);
+}
+
 TEST_CASE_METHOD(Policies, "the cooldown does not keep a sick successor") {
   REQUIRE(Run(60, LateLeader(1.5, 100)) == 1);
   SECTION("its disk is slow") { CHECK(Run(3, Disks({leader})) == 1); }

@@ -118,13 +118,16 @@ class Release:
 
         await_condition(f"{count} ready pods", all_ready)
 
+    def request_member_list(self):
+        return kvctl(self.endpoint(), "member", "list", "-w", "json")
+
     def member_list(self):
         """Waits for a response, because kube-proxy can take seconds to route the Service to a pod that is ready."""
         result = None
 
         def responds():
             nonlocal result
-            result = kvctl(self.endpoint(), "member", "list", "-w", "json")
+            result = self.request_member_list()
             return result.returncode == 0 or result.stderr.strip()
 
         await_condition("the member list", responds)
@@ -140,7 +143,11 @@ class Release:
         wanted = sorted(f"kvd-{n}" for n in range(count))
 
         def equal():
-            members = self.members()
+            # Not self.members(), which could wait for longer than `timeout`.
+            result = self.request_member_list()
+            if result.returncode != 0:
+                return result.stderr.strip()
+            members = json.loads(result.stdout).get("members", [])
             names = sorted(member.get("name", "?") for member in members)
             voters = [m for m in members if not m.get("isLearner")]
             return True if names == wanted and len(voters) == count else names

@@ -277,10 +277,10 @@ bool LeaderPolicy::IsBlockedByLoad(const Transfer& transfer, const Facts& facts)
   if (facts.now >= loaded_until_) return false;
   const bool self_is_last_resort = facts.health_stats.at(self_).priority == 0;
   const bool successor_is_last_resort = facts.health_stats.at(transfer.to).priority == 0;
-  // A member with priority 0 hands over to any member with a higher one, even in a cooldown.
+  // A leader with priority 0 steps down for a member with a higher priority, even in a cooldown.
   if (self_is_last_resort && !successor_is_last_resort) return false;
   const Slowness slow = SlownessThatCaused(transfer);
-  // So avoid such a successor, because it would soon transfer the leadership back.
+  // Avoid a successor with priority 0, because it would soon transfer the leadership back.
   if (successor_is_last_resort && !self_is_last_resort && slow.delay < kSevereDelay) return true;
   if (facts.now >= cooldown_until_) return false;
   if (slow.cause == SlowCause::kDisk && overload_.cause != SlowCause::kDisk) return false;

@@ -196,6 +196,8 @@ def test_a_large_request_waits_for_a_member_that_has_not_seen_the_user(new_clust
     assert not STRICT or isinstance(answer, Message)
 
 
+# The report needs a wait in every 50 ms tick. Under ThreadSanitizer, a single read blocks the scheduler for longer.
+@pytest.mark.no_sanitizers
 def test_the_status_reports_a_client_that_waits_for_memory(small_member, stack):
     member = small_member()
     Client(member).do("KV/Put", key="large", value=b"x" * 1_000_000)

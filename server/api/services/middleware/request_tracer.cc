@@ -57,7 +57,7 @@ class RequestTracer::Trace final : public CallTrace {
   // Records a "too many requests" error, with the name of the limit that the client has hit.
   void ReportRejection() const {
     const std::string_view method = method_.method.full_name();
-    const std::string limit = fmt::format("{}waiting calls of {}",
+    const std::string limit = fmt::format("{}queued {} requests",
                                           method == "Lease/LeaseGrant" ? "leases or " : "", method);
     Report(RecentRejections::Kind::kRejected, limit);
   }

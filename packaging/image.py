@@ -23,7 +23,7 @@ from libraries import copy
 
 USER = 65532
 DATA = "var/lib/kvd"
-BUNDLE = pathlib.Path("/etc/ssl/certs/ca-certificates.crt")
+CA_BUNDLE = "etc/ssl/certs/ca-certificates.crt"
 # As in the Dockerfile.
 SETTINGS = {
     "User": f"{USER}:{USER}",
@@ -48,14 +48,20 @@ ETCD_SETTINGS = {
 ETCD_USERS = {"root": 0, "nonroot": 65532, "nobody": 65534}
 
 
+def public_certificate_authorities():
+    """Debian's default CA bundle. This machine's own bundle may include private CAs, which an image must not trust."""
+    files = libraries.run("dpkg-query", "--listfiles", "ca-certificates").splitlines()
+    return "".join(pathlib.Path(file).read_text() for file in sorted(files)
+                   if file.startswith("/usr/share/ca-certificates/") and file.endswith(".crt"))
+
+
 def add_system_files(binaries, root):
     for library in libraries.shared_libraries(binaries):
         copy(library, root / library.relative_to("/"), 0o755)
     libraries.copy_licenses(libraries.packages(binaries), root / "usr/share/doc/kvd/licenses")
     copy(libraries.ROOT / "LICENSE", root / "usr/share/doc/kvd/LICENSE")
-    if not BUNDLE.exists():
-        raise SystemExit(f"packaging/image.py: {BUNDLE} is missing, and S3 needs it; install ca-certificates")
-    copy(BUNDLE, root / BUNDLE.relative_to("/"))
+    (root / CA_BUNDLE).parent.mkdir(parents=True)
+    (root / CA_BUNDLE).write_text(public_certificate_authorities())
     (root / "etc/nsswitch.conf").write_text("hosts: files dns\n")
     (root / "tmp").mkdir()
     (root / "tmp").chmod(0o1777)

@@ -16,9 +16,9 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 PROGRAMS = ("kvd", "kvctl")
 # Under these names, the programs behave like etcd's.
 ETCD_NAMES = {"etcd": "kvd", "etcdctl": "kvctl", "etcdutl": "kvctl"}
-# Packages whose code is compiled into the programs: static libraries and headers.
-BUILT_IN = {"libboost-dev", "libcli11-dev", "libjemalloc-dev", "librocksdb-dev",
-            "nlohmann-json3-dev"}
+# One header of each library that is compiled into the programs. A package name could be an empty metapackage.
+BUILT_IN_HEADERS = [f"/usr/include/{header}" for header in (
+    "CLI/CLI.hpp", "boost/version.hpp", "jemalloc/jemalloc.h", "nlohmann/json.hpp", "rocksdb/db.h")]
 
 
 def run(*command, **options):
@@ -59,11 +59,10 @@ def shared_libraries(binaries):
     return sorted(paths)
 
 
-@functools.cache
-def packages(binaries):
-    """The names of the Debian packages whose code the programs contain or load."""
+def packages_of(paths):
+    """The names of the Debian packages that own the files."""
     # /lib can be a link to /usr/lib. A package lists its files under one of the two paths.
-    names = {os.path.realpath(path).removeprefix("/usr") for path in shared_libraries(binaries)}
+    names = {os.path.realpath(path).removeprefix("/usr") for path in paths}
     # One call for all files, because each call reads the whole package database. Its exit status is
     # ignored: it fails for the path of the two that does not exist.
     found = subprocess.run(["dpkg-query", "-S", *names, *("/usr" + name for name in names)],
@@ -75,7 +74,13 @@ def packages(binaries):
             owners[path.removeprefix("/usr")] = package.split(":")[0]
     if unowned := sorted(names - set(owners)):
         raise SystemExit(f"no package owns {', '.join(unowned)}")
-    return sorted(set(owners.values()) | BUILT_IN)
+    return sorted(set(owners.values()))
+
+
+@functools.cache
+def packages(binaries):
+    """The names of the Debian packages whose code the programs contain or load."""
+    return packages_of([*shared_libraries(binaries), *BUILT_IN_HEADERS])
 
 
 def copyright_of(package):

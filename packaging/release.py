@@ -67,7 +67,7 @@ class Release:
               f"  * Built from commit {self.commit}. CHANGELOG.md lists the changes.\n\n"
               f" -- {maintainer}  {email.utils.formatdate(self.time, usegmt=True).replace('GMT', '+0000')}\n")
         libraries.copy_programs(self.binaries, source / "files/usr/bin")
-        self.add_manuals(source / "files/usr/share", libraries.BUILT_IN)
+        self.add_manuals(source / "files/usr/share", libraries.packages_of(libraries.BUILT_IN_HEADERS))
         shutil.rmtree(source / "files/usr/share/doc/kvd/licenses/common-licenses")  # Debian has them.
         write(source / "files/etc/kvd/kvd.yaml", manuals.config_file(self.binaries))
         for folder in "include", "lib", "share":

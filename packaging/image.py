@@ -58,7 +58,7 @@ def public_certificate_authorities():
 def add_system_files(binaries, root):
     for library in libraries.shared_libraries(binaries):
         copy(library, root / library.relative_to("/"), 0o755)
-    libraries.copy_licenses(libraries.packages(binaries), root / "usr/share/doc/kvd/licenses")
+    libraries.write_package_database(libraries.image_packages(binaries), root)
     copy(libraries.ROOT / "LICENSE", root / "usr/share/doc/kvd/LICENSE")
     (root / CA_BUNDLE).parent.mkdir(parents=True)
     (root / CA_BUNDLE).write_text(public_certificate_authorities())

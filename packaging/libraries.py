@@ -97,18 +97,27 @@ def copy_licenses(names, folder):
     shutil.copytree("/usr/share/common-licenses", folder / "common-licenses")
 
 
-def bill_of_materials(binaries, version, work):
-    """A CycloneDX document from Syft, as a dictionary. `work` is an empty folder.
+def image_packages(binaries):
+    """The names of the Debian packages that have files or code in the images."""
+    return ["ca-certificates", *packages(binaries)]
 
-    No scanner can find a static library in a stripped binary, so Syft scans a package database that
-    lists those libraries along with the shared ones.
+
+def write_package_database(names, root):
+    """Lists the packages and their licenses below the folder `root`, where scanners look for them on Debian.
+
+    Without this list, no scanner could find a static library in a stripped binary.
     """
-    names = packages(binaries)
-    copy("/etc/os-release", work / "etc/os-release")
+    copy("/etc/os-release", root / "etc/os-release")
     for package in names:
-        copy(copyright_of(package), work / "usr/share/doc" / package / "copyright")
-    (work / "var/lib/dpkg").mkdir(parents=True)
-    (work / "var/lib/dpkg/status").write_text(run("dpkg-query", "--status", *names))
+        copy(copyright_of(package), root / "usr/share/doc" / package / "copyright")
+    shutil.copytree("/usr/share/common-licenses", root / "usr/share/common-licenses")
+    (root / "var/lib/dpkg").mkdir(parents=True)
+    (root / "var/lib/dpkg/status").write_text(run("dpkg-query", "--status", *names))
+
+
+def bill_of_materials(binaries, version, work):
+    """A CycloneDX document from Syft, as a dictionary. `work` is an empty folder."""
+    write_package_database(image_packages(binaries), work)
     document = json.loads(run(
         "syft", "scan", "dir:.", "--source-name=kvd", f"--source-version={version}", "--output=cyclonedx-json@1.5",
         "--override-default-catalogers=dpkg-db-cataloger", cwd=work,

@@ -3,6 +3,8 @@
 import json
 import re
 
+import pytest
+
 from kvdtest.package.machines import DEB, DIST, MARKERS, Network, in_folder, run
 from kvdtest.package.steps import commands, install, value
 
@@ -25,6 +27,17 @@ def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_lice
         assert listed[name]["purl"].startswith(f"pkg:deb/debian/{name}@")
     assert any(re.fullmatch(r"libboost[\d.]+-dev", name) for name in listed), "libboost-dev is only a metapackage"
     assert [name for name, each in listed.items() if not each.get("licenses")] == []
+
+
+@pytest.mark.needs("syft")
+def test_a_scanner_finds_the_same_packages_in_the_image_as_in_the_bill_of_materials():
+    def package_urls(document):
+        return {each["purl"] for each in json.loads(document)["components"] if each["type"] == "library"}
+
+    image = f"docker-archive:{next(DIST.glob('*.image.tar'))}"
+    scanned = run("env", "SYFT_CHECK_FOR_APP_UPDATE=false", "syft", "scan", "-q", "--output=cyclonedx-json", image)
+    assert package_urls(scanned) == package_urls(next(DIST.glob("*.cdx.json")).read_text())
+    assert any("/ca-certificates@" in url for url in package_urls(scanned))
 
 
 def test_one_member_from_installation_to_purge():

@@ -102,6 +102,19 @@ def image_packages(binaries):
     return ["ca-certificates", *packages(binaries)]
 
 
+def modified_files(names):
+    """The files of these packages whose checksum differs from the one that Debian shipped."""
+    # dpkg also reports missing files, such as the documentation in a slim container. Its exit status is then 1.
+    report = subprocess.run(["dpkg", "--verify", *names], capture_output=True, text=True).stdout
+    return re.findall(r"^..5...... {3}(/.*)", report, re.M)
+
+
+def outdated_packages(names):
+    """Those of the packages for which apt knows a newer version."""
+    upgrades = re.findall(r"^Inst ([^\s:]+)", run("apt-get", "--simulate", "dist-upgrade"), re.M)
+    return sorted(set(names) & set(upgrades))
+
+
 def write_package_database(names, root):
     """Lists the packages and their licenses below the folder `root`, where scanners look for them on Debian.
 

@@ -139,6 +139,17 @@ class Release:
             f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in sorted(self.dist.iterdir())))
 
 
+def warn_about_libraries(binaries):
+    """The tar archive and the images contain this machine's libraries, whatever state those are in."""
+    names = libraries.image_packages(binaries)
+    if modified := libraries.modified_files(names):
+        print(f"warning: these files differ from the Debian packages that the SBOM lists: {' '.join(modified)}\n"
+              "  don't publish this build; build the release on a clean machine or in a container")
+    if outdated := libraries.outdated_packages(names):
+        print(f"warning: this build bundles packages that have pending updates: {' '.join(outdated)}\n"
+              "  before you publish it, run apt-get upgrade and then ./dev package again")
+
+
 def main(arguments):
     if len(arguments) != 2:
         raise SystemExit(__doc__)
@@ -154,6 +165,7 @@ def main(arguments):
     print(f"kvd {release.version}, commit {release.commit}:")
     for path in sorted(dist.iterdir()):
         print(f"  {os.path.relpath(path):55} {path.stat().st_size / 1000:7.0f} kB")
+    warn_about_libraries(binaries)
     if release.commit.endswith("-modified"):
         print("warning: the working tree has uncommitted changes, so don't publish this build")
 

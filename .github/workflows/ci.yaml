@@ -41,7 +41,8 @@ jobs:
       # Some tests create network and mount namespaces.
       options: --privileged --init
     steps:
-      - run: apt-get update && apt-get install -y -q --no-install-recommends bzip2 ca-certificates git
+      # A release bundles this system's libraries, so they need their security updates.
+      - run: apt-get update && apt-get upgrade -y -q && apt-get install -y -q --no-install-recommends bzip2 ca-certificates git
       - uses: actions/checkout@v4
         with: {fetch-depth: 0}  # The lint looks for the changed files, and the upgrade test builds the previous release.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

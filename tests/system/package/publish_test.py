@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 
@@ -13,6 +14,10 @@ from kvdtest.package.machines import DIST, MARKERS
 from kvdtest.printed import blocks
 
 pytestmark = [*MARKERS, pytest.mark.needs("cosign", "docker-registry", "helm", "jq", "skopeo")]
+
+
+OFFLINE = "--key=../own.key --use-signing-config=false --tlog-upload=false"
+CHECKS = "file", "kubernetes", "etcd image"  # In the order of the page.
 
 
 def start_registry(stack, folder):
@@ -33,26 +38,70 @@ def start_registry(stack, folder):
     return http["addr"], {"SSL_CERT_FILE": str(certificate)}
 
 
-def test_images_chart_and_checksums_are_signed(stack, folder):
-    address, trust = start_registry(stack, folder)
-    dist = shutil.copytree(DIST, folder / "dist")
-    version = next(dist.glob("kvd-*.tgz")).stem.removeprefix("kvd-")
-    variables = os.environ | trust | {"COSIGN_PASSWORD": "", "IMAGE": f"{address}/team/kvd", "VERSION": version}
+class Published:
+    """A release in a local registry, signed with the key `own`."""
 
-    def shell(commands):
-        return subprocess.run(["bash", "-ec", commands], cwd=dist, env=variables, capture_output=True, text=True)
+    def __init__(self, stack, folder):
+        address, trust = start_registry(stack, folder)
+        self.dist = shutil.copytree(DIST, folder / "dist")
+        self.version = next(self.dist.glob("kvd-*.tgz")).stem.removeprefix("kvd-")
+        self.variables = os.environ | trust | {"COSIGN_PASSWORD": "", "IMAGE": f"{address}/team/kvd"}
+        self.variables |= {"VERSION": self.version, "FILE": f"kvd-{self.version}.tgz"}
+        for name in "own", "other":
+            self.run(f"cosign generate-key-pair --output-key-prefix=../{name}")
+        self.run(f"{ROOT}/packaging/publish . $VERSION $IMAGE {OFFLINE}")
 
-    def verify(key):
-        """The page's commands, with a key in place of the workflow's identity."""
-        _, commands = blocks("docs/operate/install.md", "Verify a release")
-        return [shell(f"signer=(--key={key} --insecure-ignore-tlog)\n{line}") for line in commands.splitlines()]
+    def shell(self, commands, **variables):
+        """Without -e, like the shell of someone who pastes the commands."""
+        environment = self.variables | variables
+        return subprocess.run(["bash", "-c", commands], cwd=self.dist, env=environment, capture_output=True, text=True)
 
-    for name in "own", "other":
-        assert shell(f"cosign generate-key-pair --output-key-prefix=../{name}").returncode == 0
-    offline = "--key=../own.key --use-signing-config=false --tlog-upload=false"
-    published = shell(f"{ROOT}/packaging/publish . {version} $IMAGE {offline}")
-    assert published.returncode == 0, published.stderr
-    assert [done.stderr for done in verify("../own.pub") if done.returncode != 0] == []
-    assert [done.args for done in verify("../other.pub") if done.returncode == 0] == []
-    (dist / f"kvd-{version}.tgz").write_text("changed")
-    assert verify("../own.pub")[0].returncode != 0
+    def run(self, commands):
+        done = self.shell(commands)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def verify(self, what, key="own", **variables):
+        """Runs one of the page's blocks, with a key in place of the workflow's identity and without a cluster."""
+        _, *commands = blocks("docs/operate/install.md", "Verify a release")
+        block = dict(zip(CHECKS, commands, strict=True))[what].replace("helm upgrade --install", "helm template")
+        return self.shell(f"signer=(--key=../{key}.pub --insecure-ignore-tlog)\n{block}", **variables)
+
+
+@pytest.fixture
+def published(stack, folder):
+    return Published(stack, folder)
+
+
+def test_images_chart_and_checksums_are_signed(published):
+    for what in CHECKS:
+        done = published.verify(what)
+        assert done.returncode == 0, done.stderr
+        assert published.verify(what, key="other").returncode != 0, what
+    digest = published.run("skopeo inspect --format '{{.Digest}}' docker://$IMAGE:$VERSION").strip()
+    images = set(re.findall(r'\bimage: "?([^"\s]+)', published.verify("kubernetes").stdout))
+    assert images == {f"{published.variables['IMAGE']}@{digest}"}
+
+
+def test_a_changed_or_unlisted_file_is_rejected(published):
+    (published.dist / "kvd-forged.deb").write_text("forged")
+    assert published.verify("file", FILE="kvd-forged.deb").returncode != 0
+    (published.dist / published.variables["FILE"]).write_text("changed")
+    assert published.verify("file").returncode != 0
+
+
+def test_a_signed_artifact_cannot_pass_for_another(published):
+    def assert_rejected(**variables):
+        done = published.verify("kubernetes", **variables)
+        assert done.returncode != 0 and "annotation" in done.stderr, done.stderr
+
+    # A signature belongs to a digest, so it stays valid under a new tag.
+    for name in "$IMAGE", "$IMAGE/charts/kvd":
+        published.run(f"skopeo copy docker://{name}:$VERSION docker://{name}:99.0.0")
+    assert_rejected(VERSION="99.0.0")
+
+    # Publish the other image in the first one's repository, with the signature that publish gives it.
+    published.run(f"""set -e
+        skopeo copy --digestfile ../digest docker-archive:kvd-as-etcd-image.tar docker://$IMAGE:$VERSION
+        cosign sign --yes {OFFLINE} -a artifact=etcd-image -a version=$VERSION $IMAGE@$(cat ../digest)""")
+    assert_rejected()

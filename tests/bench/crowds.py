@@ -17,7 +17,7 @@ from crowd_driver import CROWD, add_options, describe_errors, describe_limit, dr
 from kvdtest.environment import clean_environment
 from timed_client import print_table
 
-HEAD = ["program", "store", "served", "failed", "seconds", "processor, s", "memory, MiB", "errors and notes"]
+HEAD = ["program", "store", "served", "failed", "seconds", "CPU time (s)", "memory (MiB)", "errors and notes"]
 BEYOND_A_LIMIT = """nested-txn large-list sorted-list json-list large-deletion txn-deletion txn-compare txn-touch txn-list
     txn-large-list take previous-values busy-leases""".split()
 

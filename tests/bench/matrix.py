@@ -176,7 +176,7 @@ def report(results):
     names = list(results[0]["stores"])
     head = ["row", "store", *(f"{name}, 1/s" for name in names)]
     for other in names[1:]:
-        head += [f"rate: kvd/{other}", f"processor: {other}/kvd"]
+        head += [f"rate: kvd/{other}", f"CPU time: {other}/kvd"]
     lines, missed = [], []
     for result in sorted(results, key=lambda result: ratio(result, "per_second")):
         cells = [f"`{result['name']}`", result["age"], *(figure(median(result, name, "per_second")) for name in names)]

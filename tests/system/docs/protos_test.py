@@ -65,7 +65,7 @@ class File:
         for i, field in enumerate(message.field):
             notes = [self.comment(*path, 2, i)]
             if field.HasField("oneof_index") and not field.proto3_optional:
-                group = f"One of `{message.oneof_decl[field.oneof_index].name}`."
+                group = f"Part of the oneof `{message.oneof_decl[field.oneof_index].name}`."
                 if not any(group in row[2] for row in rows):
                     notes.insert(0, self.comment(*path, 8, field.oneof_index))
                 notes.insert(0, group)

@@ -148,9 +148,9 @@ std::vector<Command> BrowseCommands() {
        .summary = "Show what changed between two revisions",
        .arguments = "[prefix]",
        .text = "Prints one line for each key that was added (+), removed (-) or changed (~).\n"
-               "Long values are followed by a diff in the format of `kvctl get --decode`. With\n"
-               "--keys-only, ~ also marks keys that were rewritten with the same value. The\n"
-               "command fails if either revision has been compacted.\n\n"
+               "For long values, it also prints a diff of the decoded text (as shown by\n"
+               "`kvctl get --decode`). With --keys-only, ~ also marks keys that were rewritten\n"
+               "with the same value. The command fails if either revision has been compacted.\n\n"
                "Examples:\n"
                "  kvctl diff /config/ --rev 1000\n"
                "  kvctl diff --rev 1000 --rev2 1200 --keys-only",

@@ -248,9 +248,9 @@ Command CompareCommand() {
           .text =
               "Compares the value, revisions, version and lease of every key, at the latest\n"
               "revision that both stores have. Unless you pass --prefix or --rev, it also\n"
-              "compares the current leases, users and roles (but not passwords). It counts as a\n"
-              "difference if the first store is ahead of the second, but not the other way\n"
-              "around. The exit code is 0 if the stores are equal.\n\n"
+              "compares the current leases, users and roles (but not passwords). The second\n"
+              "store may be ahead of the first, but if the first is ahead, kvctl reports a\n"
+              "difference. The exit code is 0 if the stores are equal.\n\n"
               "The TLS and user flags apply to both stores. If you pass any --dest-... flag,\n"
               "the second store uses only the --dest-... flags.\n\n"
               "Examples:\n"

@@ -126,9 +126,9 @@ Command ContextCommand() {
           "Contexts are stored in ~/.config/kvd/config.yaml. Commands use the current\n"
           "context unless you select another with --context. Flags override environment\n"
           "variables, which override the context.\n\n"
-          "A context only applies to the endpoints that it lists, unless you pass both\n"
-          "--context and --endpoints on the command line. With --context, environment\n"
-          "variables meant for another cluster are ignored.\n\n"
+          "If you specify endpoints that a context doesn't list, kvctl ignores the context\n"
+          "unless you pass both --context and --endpoints on the command line. With\n"
+          "--context, it ignores environment variables that point to a different cluster.\n\n"
           "Examples:\n"
           "  kvctl context set local --endpoints 127.0.0.1:2379\n"
           "  kvctl context use local\n"
@@ -143,8 +143,8 @@ Command ContextCommand() {
             .summary = "Create or update a context",
             .arguments = "<context>",
             .text =
-                "Saves the endpoint, TLS, user and timeout flags (see `kvctl options`). To remove\n"
-                "a file, a command or the user, set it to an empty value. Passwords are never\n"
+                "Saves the endpoint, TLS, user and timeout flags (see `kvctl options`). To clear\n"
+                "a setting such as --cacert or --user, pass an empty value. Passwords are never\n"
                 "saved, so use --password-file or --password-command instead.\n\n"
                 "Examples:\n"
                 "  kvctl context set prod --endpoints https://db1:2379 --cacert ca.crt\n"

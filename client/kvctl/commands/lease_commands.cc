@@ -238,7 +238,7 @@ Command LeaseCommand() {
            .summary = "Count leases by owner (requires root)",
            .run = WithUsageCheck(ListLeaseOwners)},
           {.name = "keep-alive",
-           .summary = "Renew a lease until it expires or is revoked",
+           .summary = "Keep renewing a lease for as long as it exists",
            .arguments = "<leaseID>",
            .text = "Examples:\n"
                    "  kvctl lease keep-alive 694d6ee9ac06945d\n"

@@ -218,7 +218,7 @@ Command PutCommand() {
       "  kvctl put config < config.json\n"
       "  kvctl put session/ann online --ttl 30s\n"
       "  kvctl put owner ann --if-absent\n"
-      "  kvctl put owner bob --if-mod-revision 42   # `kvctl get owner -w table` shows it\n"
+      "  kvctl put owner bob --if-mod-revision 42   # see `kvctl get owner -w table`\n"
       "  kvctl put offset -- -5\n"
       "  kvctl put greeting hi --prev-kv -w json";
   return put;

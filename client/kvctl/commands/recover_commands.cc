@@ -291,9 +291,9 @@ std::vector<Command> RecoveryCommands() {
       .summary = "Allow a new cluster to bootstrap after all of the old one's disks are lost",
       .arguments = "<cluster id>",
       .text =
-          "Run this command on the same machine as one of the kvd processes. It is rejected\n"
-          "if any of them has data. The old cluster's data is lost. If kvd runs with\n"
-          "--auth-root-password-file, add --user root.\n\n"
+          "Run this command on the same machine as one of the kvd processes. It fails if any\n"
+          "process still has data. The new cluster starts without the old cluster's data unless\n"
+          "you restore a backup. If kvd runs with --auth-root-password-file, add --user root.\n\n"
           "If a disk from the old cluster comes back, its member halts and keeps its data.\n"
           "Running this command against that member stops the process. On its next start,\n"
           "it moves the data aside and joins the new cluster.\n\n"

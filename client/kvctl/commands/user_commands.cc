@@ -476,7 +476,7 @@ std::vector<Command> UserCommands() {
        .summary = "Print a password hash for a member's password file",
        .text = "Use the output in --auth-root-password-file or in a declared user's\n"
                "password-file, so that the plaintext password isn't stored on kvd's hosts. Each\n"
-               "run prints a different hash, and all members need the same one.\n\n"
+               "run prints a different hash, so generate it once and copy it to every member.\n\n"
                "Example:\n"
                "  kvctl hash-password --interactive=false < shop.password > shop.hash",
        .run = WithUsageCheck(PrintPasswordHash),

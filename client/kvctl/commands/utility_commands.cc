@@ -60,8 +60,8 @@ Outcome PrintPeerKey(const Arguments& arguments) {
 Outcome PrintOptions(const Arguments&) {
   Print(
       "All commands accept these flags. You can also set them with KVCTL_<NAME>\n"
-      "environment variables, such as KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. A flag\n"
-      "overrides its variable, and both override the context (`kvctl context --help`).\n\n"
+      "environment variables, such as KVCTL_ENDPOINTS or KVCTL_WRITE_OUT. Flags\n"
+      "override variables, which override the context (see `kvctl context --help`).\n\n"
       "kvctl also reads ETCDCTL_<NAME>, but ignores the endpoint, TLS and credential\n"
       "variables if KVCTL_ENDPOINTS or --context is set. When invoked as etcdctl, it\n"
       "reads only ETCDCTL_<NAME>.\n" +

@@ -217,9 +217,9 @@ std::vector<Command> ReplayCommands() {
       .name = "verify",
       .summary = "Verify a continuous backup by restoring it into a scratch directory",
       .text =
-          "Checks the objects that a restore with the same flags would use: reads every value,\n"
-          "and compares the digest and hash with those that the cluster recorded. A successful\n"
-          "verification of the latest state is recorded in the backup.\n\n"
+          "Runs a trial restore with the given flags, reads every value, and compares the\n"
+          "checksums with those that the cluster recorded. If the latest state passes,\n"
+          "kvctl saves that result in the backup.\n\n"
           "Examples:\n"
           "  kvctl backup verify s3://bucket/prefix --key-file backup.key"};
   const Command restore{
@@ -228,8 +228,9 @@ std::vector<Command> ReplayCommands() {
       .text =
           "Restores the latest state, or the state at --to-time or --to-revision. If that isn't\n"
           "possible, the error lists the restorable ranges. Restore on one member, leave the\n"
-          "other data directories empty, and start all members. --bump-revision is applied\n"
-          "repeatedly until the revision is well above that of every cluster under the URL.\n\n"
+          "other data directories empty, and start all members. The revision is increased in\n"
+          "steps of --bump-revision until it is well above that of every cluster that has a\n"
+          "backup at the URL.\n\n"
           "Examples:\n"
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"
@@ -264,10 +265,10 @@ Command BackupCommand() {
        .summary = "List the time ranges that a continuous backup can restore",
        .arguments = "<url>",
        .text =
-           "Prints one line per cluster or timeline, plus one after each gap. Objects found to be\n"
-           "incomplete or forged are skipped. Without the key, kvctl sees only names and sizes,\n"
-           "and CHECKED shows \"no\". Only `kvctl backup verify` reads everything that a restore\n"
-           "needs.\n\n"
+           "Prints one line per range. Each cluster or timeline has its own range, and a gap in\n"
+           "the backup starts a new one. kvctl skips any objects that it finds to be incomplete\n"
+           "or forged. Without the key, it sees only names and sizes, and CHECKED shows \"no\".\n"
+           "Only `kvctl backup verify` reads everything that a restore needs.\n\n"
            "Examples:\n"
            "  kvctl backup list s3://bucket/prefix --key-file backup.key",
        .run = ListBackups});

@@ -172,7 +172,7 @@ Command BackupHistoryCommand() {
       .arguments = "<url>",
       .text =
           "Prints one line per change, oldest first. Use -w json to include the values.\n"
-          "This replays the backup, which is faster with --from-time. If the backup has a gap\n"
+          "kvctl replays the backup, so use --from-time to speed it up. If the backup has a gap\n"
           "or an unreadable object, kvctl lists the remaining changes and exits with code 1.\n\n"
           "To undo a change, pass the revision before it to `kvctl revert --from-backup`.\n\n"
           "Examples:\n"

@@ -634,7 +634,7 @@ std::vector<Command> InitCommands() {
            .text = "The members must be configured with trusted-ca-file and client-cert-auth.",
            .run = IssueClientCertificate},
           {.name = "host",
-           .summary = "Issue a certificate for a new host, or add names to an existing one",
+           .summary = "Issue a certificate for a new host, or add names to a host's certificate",
            .arguments = "<host>...",
            .text = "A new host also gets the settings and secrets of the first host in --dir.",
            .run = IssueHostCertificate},
@@ -666,11 +666,12 @@ std::vector<Command> InitCommands() {
        .run = InitCluster,
        .offline = true},
       {.name = "retire",
-       .summary = "Rotate the secrets of a decommissioned host",
+       .summary = "Rotate the secrets that a decommissioned host had access to",
        .arguments = "<host>...",
        .text =
            "Removes the hosts from --dir and generates new secrets for the remaining hosts. kvctl\n"
-           "finds the secrets in the hosts' settings and lists those that it cannot rotate.\n"
+           "reads each host's settings to locate its secrets, and lists any that it cannot "
+           "rotate.\n"
            "It does not connect to the hosts; it prints the commands to run. Run it again to\n"
            "reprint them.",
        .run = RetireHosts,

@@ -14,14 +14,14 @@ namespace kv::kvctl {
 void CreatePrivateFiles();
 
 struct RestoreArguments : virtual Arguments {
-  std::string data_dir =
-      Bind(&data_dir, "data-dir",
-           "directory to create (default: $KVD_DATA_DIR, or NAME.kvd; etcdutl: NAME.etcd)");
+  std::string data_dir = Bind(&data_dir, "data-dir",
+                              "directory to create (default: $KVD_DATA_DIR or NAME.kvd, or "
+                              "NAME.etcd if invoked as etcdutl)");
   std::optional<std::string> name =
       Bind(&name, "name", "member name, used for the default --data-dir", "default");
   std::optional<int64_t> bump_revision =
-      Bind(&bump_revision, "bump-revision", "add this number to the revision (etcdutl: 0)",
-           "1000000000");
+      Bind(&bump_revision, "bump-revision",
+           "number to add to the revision; 0 by default if invoked as etcdutl", "1000000000");
   std::optional<bool> mark_compacted =
       Bind(&mark_compacted, "mark-compacted",
            "mark old revisions as compacted; required by --bump-revision", "true");

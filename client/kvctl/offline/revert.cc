@@ -511,8 +511,8 @@ Command RevertCommand() {
       .arguments = "<key> [range_end]",
       .text =
           "Restores deleted keys, resets modified keys and deletes keys created since the\n"
-          "revision, using ordinary writes in several transactions. Keys that are modified\n"
-          "concurrently or whose lease no longer exists are skipped, and the exit code is 1.\n\n"
+          "revision, using ordinary writes in several transactions. If a key is modified\n"
+          "concurrently or its lease no longer exists, kvctl skips it and exits with code 1.\n\n"
           "On a terminal, kvctl asks for confirmation if the plan has more than 100 keys, or\n"
           "if it resets or deletes keys in a range. Use --dry-run to review the full plan.\n\n"
           "To undo a deletion, find its revision with `kvctl history KEY` and revert to the\n"

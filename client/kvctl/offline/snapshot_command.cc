@@ -320,8 +320,8 @@ Command SnapshotCommand() {
       .arguments = "<filename> <new filename>",
       .text =
           "The new file has the same keys, revisions, leases and users, and can be restored with\n"
-          "etcdutl 3.6 or 3.7. Temporary files in its directory need about twice the size of\n"
-          "the snapshot.\n\n"
+          "etcdutl 3.6 or 3.7. The output directory needs free space of about twice the\n"
+          "snapshot's size for temporary files.\n\n"
           "Examples:\n"
           "  kvctl snapshot convert backup.db --to etcd etcd.db",
       .run = WithUsageCheck(ConvertSnapshot),

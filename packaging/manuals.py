@@ -85,8 +85,10 @@ def flags_page(binaries):
 
         <!-- Generated from kvd --help-all: KVD_REWRITE=1 pytest tests/system/package/generated_test.py -->
 
-        You can also set each flag in `kvd.yaml` or as an environment variable: `--data-dir` becomes `data-dir:` or
-        `KVD_DATA_DIR`. Lists are comma-separated. `kvd --help-all` also shows the etcd flags that
+        You can also set each flag in the YAML file given by `--config-file` (`/etc/kvd/kvd.yaml` if you use the
+        package) or as an environment variable. For example, `--data-dir` becomes `data-dir:` in the file and
+        `KVD_DATA_DIR` in the environment. Lists are comma-separated. `kvd --help-all` also shows the etcd flags
+        that
         kvd accepts and ignores.
         """)
     for title, settings in settings_of(binaries).items():

@@ -306,27 +306,32 @@ Flags DiscoveryFlags(Config& config) {
   using enum cli::Type;
   return {
       {"join", Into(config, ReadJoin).As(kList),
-       "initial members, as [name=]host[:port],...; a host that is not listed joins their cluster",
+       "initial members, as [name=]host[:port],...; if this host is not listed, it joins the "
+       "cluster that they form",
        "none", kDiscoveryGroup},
       {"membership-timeout",
        Into(config.node.membership.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
-       "downtime before a member is replaced; surplus pods are removed after 3x as long", "10s",
-       kDiscoveryGroup},
+       "how long a member must be down before one with an empty disk can replace it; after a "
+       "scale-down, surplus members are removed after three times as long",
+       "10s", kDiscoveryGroup},
       {"max-voters", IntoNumber(config.node.membership.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; set the same value on all members", "7", kDiscoveryGroup},
       {"standby-learners", Into(config.node.membership.reconciler.standby_learners),
-       "keep members beyond --max-voters as standbys, which serve clients but do not vote", "false",
-       kDiscoveryGroup},
+       "keep any members in excess of --max-voters as standbys, which serve clients but do not "
+       "vote",
+       "false", kDiscoveryGroup},
 
       {"kubernetes-statefulset", Into(config.discovery.statefulset, ReadKubernetesName),
-       "StatefulSet whose pods are the members; --name is the pod name", "none", kKubernetes},
+       "StatefulSet whose pods are the members; --name must be set to the pod name", "none",
+       kKubernetes},
       {"kubernetes-namespace", Into(config.discovery.kubernetes_namespace, ReadKubernetesName),
        "namespace of the StatefulSet", "the pod's namespace", kKubernetes},
       {"kubernetes-node", Into(config.discovery.kubernetes_node),
-       "name of this pod's node, so that kvctl check cluster can report voters on the same node",
+       "name of this pod's node, so that \"kvctl check cluster\" can report voters that share a "
+       "node",
        "none", kKubernetes},
       {"helm-chart", Into(config.discovery.helm_chart),
-       "Helm chart to use in the commands that kvctl recover plan prints: a file or "
+       "Helm chart to use in the commands printed by \"kvctl recover plan\": a file or "
        "oci://NAME:VERSION",
        "kvd-<version>.tgz", kKubernetes},
       {"kubernetes-peer-service", Into(config.discovery.peer_service, ReadKubernetesName),
@@ -340,42 +345,49 @@ Flags DiscoveryFlags(Config& config) {
        "where to record that the cluster exists: configmap (<statefulset>-cluster) or none",
        "configmap", kKubernetes},
       ForSecurity({"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
-                   "Secret that holds the peer secret; generated automatically if empty", "none",
-                   kKubernetes}),
+                   "Kubernetes Secret that holds the peer secret; if the Secret is empty, the "
+                   "members generate one",
+                   "none", kKubernetes}),
       ForSecurity(
           {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
-           "Secret with the root password, copied to --auth-root-password-file; generated if empty",
+           "Secret that holds the root password, which is copied to --auth-root-password-file; if "
+           "the Secret is empty, the members generate a password",
            "none", kKubernetes}),
       ForSecurity({"auto-tls-secret-name",
                    Into(config.discovery.ca_secret_name, ReadKubernetesName),
-                   "Secret that holds the CA for --auto-tls; generated automatically if empty",
+                   "Secret that holds the CA for --auto-tls; if the Secret is empty, the members "
+                   "generate a CA",
                    "none", kKubernetes}),
 
       {"force-new-cluster", Into(config, ReadForce).As(kOptional),
-       "recover from quorum loss using member NAME's data: NAME=CLUSTER[:discard-newer][:NUMBER]; "
-       "see kvctl recover plan",
+       "recover from quorum loss: NAME=CLUSTER[:discard-newer][:NUMBER], where NAME is the member "
+       "whose data to use and CLUSTER is the old cluster's ID; \"kvctl recover plan\" prints the "
+       "value",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.restore.on_total_loss, ReadOnTotalLoss),
        "what to do if all members have lost their data: halt, or restore from --backup-url",
-       "halt; pods with neither volumes nor a backup start empty", kRecovery},
+       "halt (but pods with no persistent volumes and no backup start empty)", kRecovery},
       {"restore-from", Into(config.node.restore.from, ReadPath),
-       "backup file or URL to bootstrap from, or - to wait for one; requires --join or Kubernetes",
+       "backup file or URL to bootstrap from, or \"-\" to wait for a file to be uploaded; requires "
+       "--join or Kubernetes",
        "none", kRecovery},
       {"restore-bump-revision", IntoNumber(config.node.restore.options.bump, 0, uint64_t{1} << 62),
-       "number added to the backup's revision; older revisions read as compacted", "1000000000",
-       kRecovery},
+       "number added to the backup's revision on restore; older revisions appear compacted",
+       "1000000000", kRecovery},
 
       {"shutdown-delay", Into(config.stop.delay, ReadDuration, absl::ZeroDuration()),
        "how long to serve clients after SIGTERM while reporting \"not ready\"", "0s", kStopping},
       {"shutdown-guard-max-wait",
        Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration()),
-       "how long to delay shutdown until the other members have a quorum; 0s disables the wait",
+       "maximum time to delay shutdown while waiting until the other members can keep a quorum "
+       "without this one; 0s disables the wait",
        "0s", kStopping},
       {"shutdown-drain-timeout", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration()),
        "how long to wait for in-flight requests during shutdown", "5s", kStopping},
       {"termination-grace-period",
        Into(config.stop.grace_period, ReadDuration, absl::ZeroDuration()),
-       "time between SIGTERM and the platform's SIGKILL; 0s means no limit", "0s", kStopping},
+       "how long the platform waits after SIGTERM before it sends SIGKILL; 0s means no limit", "0s",
+       kStopping},
   };
 }
 

@@ -214,7 +214,7 @@ Flags SecurityFlags(Config& config) {
       {"trusted-ca-file", Into(client.trusted_ca_file),
        "accept only clients with a certificate from these CAs", "none", kClientTls},
       {"client-cert-auth", Into(client.client_cert_auth),
-       "authenticate clients as the user in their certificate's common name; requires "
+       "authenticate clients by certificate, using the common name as the user name; requires "
        "--trusted-ca-file",
        "false", kClientTls},
       {"client-crl-file", Into(client.crl_file),
@@ -231,7 +231,7 @@ Flags SecurityFlags(Config& config) {
       {"client-key-file", kIgnored, kString, kNoClient},
 
       {"peer-secret-file", Into(peer.secret_file),
-       "file with one or two keys from \"kvctl peer-key\", shared by all members; replaces "
+       "file with one or two keys from \"kvctl peer-key\", shared by all members; used instead of "
        "certificates",
        "none", kPeerTls},
       {"peer-cert-file", Into(peer.cert_file),
@@ -245,7 +245,7 @@ Flags SecurityFlags(Config& config) {
       {"peer-trusted-ca-file", Into(peer.trusted_ca_file),
        "accept only members with a certificate from these CAs", "none", kPeerTls},
       {"peer-client-cert-auth", Into(peer.client_cert_auth),
-       "authenticate members by their certificates; --peer-trusted-ca-file implies it", "false",
+       "authenticate members by their certificates; implied by --peer-trusted-ca-file", "false",
        kPeerTls},
       {"peer-crl-file", Into(peer.crl_file),
        "revocation list (CRL) for peer certificates (PEM or DER)", "none", kPeerTls},
@@ -263,7 +263,8 @@ Flags SecurityFlags(Config& config) {
       {"tls-min-version", Into(protocol.min, ReadTlsVersion),
        "minimum TLS version: TLS1.2 or TLS1.3", "TLS1.2", kAnyTls},
       {"tls-max-version", Into(protocol.max, ReadTlsVersion),
-       "maximum TLS version; a peer secret always uses TLS1.3", "TLS1.3", kAnyTls},
+       "maximum TLS version; connections that use a peer secret always use TLS 1.3", "TLS1.3",
+       kAnyTls},
       {"cipher-suites", Into(config, ReadCipherSuites).As(kList),
        "cipher suites for TLS 1.2, by their IANA names", "ECDHE with AES-GCM or ChaCha20", kAnyTls},
       {"self-signed-cert-validity",
@@ -273,7 +274,8 @@ Flags SecurityFlags(Config& config) {
       {"auth-root-password-file", Into(config.services.auth.root_password_file),
        "file with the root password; enables authentication permanently", "none", kUsers},
       {"auth-users-file", Into(config.services.auth.users_file),
-       "YAML file that declares users and their prefixes; reloaded automatically", "none", kUsers},
+       "YAML file that declares users and the key prefixes they can access; reloaded automatically",
+       "none", kUsers},
       {"auth-token", Into(config, ReadTokenKind),
        "token type: simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE]...[,ttl=5m]",
        "simple", kUsers},
@@ -283,7 +285,7 @@ Flags SecurityFlags(Config& config) {
        "bcrypt cost for new password hashes; each increment doubles the hashing time", "10",
        kUsers},
       {"auth-kubernetes", Into(config.services.auth.kubernetes_audience),
-       "authenticate pods by ServiceAccount tokens issued for this audience", "none", kUsers},
+       "let pods authenticate with ServiceAccount tokens issued for this audience", "none", kUsers},
   };
 }
 

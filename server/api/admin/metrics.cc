@@ -161,7 +161,8 @@ void AddProcess(MetricsPage& page) {
   page.AddGauge("process_resident_memory_bytes", "Resident memory size in bytes.", ResidentBytes());
   page.AddGauge("process_open_fds", "Open file descriptors.", files);
   page.AddGauge("process_max_fds", "Maximum number of open file descriptors.", limit.rlim_cur);
-  page.AddCounter("kvd_fd_exhaustions_total", "New connections that hit the open file limit.",
+  page.AddCounter("kvd_fd_exhaustions_total",
+                  "Number of times the process was short of file descriptors for a new connection.",
                   DescriptorShortages());
   page.AddGauge("os_fd_used", "Open file descriptors.", files);
   page.AddGauge("os_fd_limit", "Maximum number of open file descriptors.", limit.rlim_cur);
@@ -198,7 +199,8 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_server_proposals_pending", "Proposals waiting to be committed and applied.",
                 g.replica.proposals_pending);
   page.AddGauge("etcd_server_quota_backend_bytes",
-                "Maximum size of the data: the quota or what the disk allows, whichever is less.",
+                "Maximum size of the data: the quota or what fits on the disks of a quorum of "
+                "voters, whichever is less.",
                 g.space.limit());
   page.AddGauge("etcd_mvcc_db_total_size_in_bytes", "Size of the data, including old revisions.",
                 db_bytes);
@@ -214,9 +216,11 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", g.watch.streams);
   page.AddGauge("etcd_debugging_mvcc_watcher_total", "Open watches.", g.watch.watchers);
   page.AddGauge("etcd_debugging_mvcc_slow_watcher_total",
-                "Watches that are lagging or whose client is not reading.", g.watch.slow);
+                "Watches that have fallen behind or whose client is not reading events.",
+                g.watch.slow);
   page.AddGauge("etcd_debugging_mvcc_pending_events_total",
-                "Events not yet processed by the watch hub.", g.watch.pending_events);
+                "Events that have been applied but not yet dispatched to watchers.",
+                g.watch.pending_events);
   page.AddCounter("etcd_debugging_mvcc_events_total", "Events sent to watchers.",
                   g.watch.events_sent);
   page.AddGauge("kvd_raft_term", "The current term.", core.term);
@@ -230,8 +234,10 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
                                    {"clients", g.memory.clients()}}) {
     page.AddGauge("kvd_memory_bytes", "Memory usage by purpose.", bytes, {{"use", use}});
   }
-  page.AddGauge("kvd_inflight_bytes", "Bytes of proposals in progress.", g.replica.inflight_bytes);
-  page.AddGauge("kvd_leaderless_seconds", "Seconds since this member last had a leader.",
+  page.AddGauge("kvd_inflight_bytes", "Total size of in-flight Raft proposals.",
+                g.replica.inflight_bytes);
+  page.AddGauge("kvd_leaderless_seconds",
+                "How long this member has been without a leader, or 0 if it has one.",
                 absl::ToDoubleSeconds(g.replica.leaderless));
 }
 
@@ -246,13 +252,14 @@ void AddStorage(const Gauges& g, MetricsPage& page) {
                   g.audit_lines_lost);
   page.AddGauge("kvd_disk_used_bytes", "Size of all files in the data directory.",
                 g.space.disk().used);
-  page.AddGauge("kvd_disk_free_bytes", "Free space on the disk of the data directory.",
+  page.AddGauge("kvd_disk_free_bytes", "Free space on the disk that holds the data directory.",
                 g.space.disk().free);
-  page.AddGauge("kvd_disk_limit_exceeded",
-                "1 while this member rejects writes because too few voters have disk space.",
-                g.space.IsAtDiskLimit());
+  page.AddGauge(
+      "kvd_disk_limit_exceeded",
+      "1 while this member is rejecting writes because too few voters have enough free disk space.",
+      g.space.IsAtDiskLimit());
   for (const etcdserverpb::AlarmType type : {etcdserverpb::NOSPACE, etcdserverpb::CORRUPT}) {
-    page.AddGauge("kvd_alarm", "1 if any member has raised the alarm.",
+    page.AddGauge("kvd_alarm", "1 if any member has raised an alarm of this type.",
                   HasAlarm(*g.store.maintenance(), type),
                   {{"type", etcdserverpb::AlarmType_Name(type)}});
   }
@@ -267,16 +274,21 @@ void AddQuotas(const QuotaReport& report, MetricsPage& page) {
     const MetricsPage::Labels prefix = {{"prefix", absl::CHexEscape(quota.prefix())}};
     page.AddGauge("kvd_quota_used_bytes", "Bytes under a prefix, including history.",
                   status.bytes(), prefix);
-    page.AddGauge("kvd_quota_history_bytes", "Bytes of history under a prefix.",
+    page.AddGauge("kvd_quota_history_bytes", "Size of the old revisions of keys under a prefix.",
                   status.history_bytes(), prefix);
     page.AddGauge("kvd_quota_used_keys", "Keys under a prefix.", status.keys(), prefix);
-    page.AddGauge("kvd_quota_limit_bytes", "Size limit, or 0 if none.", quota.bytes(), prefix);
-    page.AddGauge("kvd_quota_limit_keys", "Key limit, or 0 if none.", quota.keys(), prefix);
-    page.AddGauge("kvd_quota_limit_writes_per_second", "Rate limit for puts, or 0 if none.",
+    page.AddGauge("kvd_quota_limit_bytes", "Size limit for a prefix, or 0 if none.", quota.bytes(),
+                  prefix);
+    page.AddGauge("kvd_quota_limit_keys",
+                  "Maximum number of keys under a prefix, or 0 if there is no limit.", quota.keys(),
+                  prefix);
+    page.AddGauge("kvd_quota_limit_writes_per_second",
+                  "Maximum puts per second under a prefix, or 0 if there is no limit.",
                   quota.writes_per_second(), prefix);
     page.AddCounter("kvd_quota_writes_total", "Puts under a prefix, cluster-wide.", status.writes(),
                     prefix);
-    page.AddCounter("kvd_quota_rejections_total", "Requests to this member rejected by a quota.",
+    page.AddCounter("kvd_quota_rejections_total",
+                    "Requests that this member rejected because they exceeded a quota.",
                     status.refusals(), prefix);
   }
   page.AddGauge("kvd_quota_max_usage_ratio",
@@ -292,20 +304,23 @@ void AddBackup(const kvd::v1::ContinuousBackup& backup, MetricsPage& page) {
   page.AddGauge("kvd_backup_restorable_timestamp_seconds",
                 "Time of the latest restore point, or 0 if none is known.",
                 backup.restorable_time());
-  page.AddGauge("kvd_backup_restorable_revision", "Latest revision that the backup can restore.",
+  page.AddGauge("kvd_backup_restorable_revision",
+                "Latest revision that can be restored from the backup.",
                 backup.restorable_revision());
   page.AddGauge("kvd_backup_first_timestamp_seconds",
                 "Start of the point-in-time recovery window, or 0 if unknown.",
                 backup.first_time());
   page.AddGauge("kvd_backup_has_gap", "1 if the backup has a gap within its retention period.",
                 backup.has_hole());
-  page.AddGauge("kvd_backup_other_timelines", "Other timelines of this cluster in the backup.",
+  page.AddGauge("kvd_backup_other_timelines",
+                "Number of other timelines (forked histories) of this cluster in the backup.",
                 backup.other_timelines_size());
-  page.AddGauge("kvd_backup_other_clusters",
-                "Other clusters that share the backup URL and prevent an automatic restore.",
-                backup.other_clusters_size() + backup.competing_backups_size());
+  page.AddGauge(
+      "kvd_backup_other_clusters",
+      "Number of other clusters that use the same backup URL and so prevent an automatic restore.",
+      backup.other_clusters_size() + backup.competing_backups_size());
   page.AddGauge("kvd_backup_lag_seconds",
-                "Approximate age of the oldest write that the backup cannot restore yet.",
+                "Approximate age of the oldest write that cannot yet be restored from the backup.",
                 backup.lag_seconds());
   page.AddGauge("kvd_backup_verified_timestamp_seconds",
                 "Time of the last successful backup verification, or 0 if never.",
@@ -338,8 +353,8 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   const auto is_up = [&](MemberId member) { return member == g.member_id || peers[member].active; };
   page.AddGauge("kvd_cluster_voters", "Voters in the cluster.", members.voters.size());
   page.AddGauge("kvd_cluster_failure_tolerance",
-                "Voters that can fail without losing quorum, as seen by this member. Negative if "
-                "quorum is lost.",
+                "Number of voters that can fail without the cluster losing quorum, as seen by this "
+                "member. Negative if quorum is lost.",
                 raft::FailureTolerance(members, is_up));
   const Index commit = g.replica.followers_commit;
   for (const raft::FollowerStatus& follower : g.replica.followers) {
@@ -349,7 +364,7 @@ void AddPeers(const Gauges& g, std::map<MemberId, PeerConnection> peers, Metrics
   }
   for (const MemberId member : members.All()) {
     const MetricsPage::Labels labels = {{"Local", Hex(g.member_id)}, {"Remote", Hex(member)}};
-    page.AddGauge("etcd_network_known_peers", "Members of the cluster.", 1, labels);
+    page.AddGauge("etcd_network_known_peers", "1 for each member of the cluster.", 1, labels);
     if (member == g.member_id) continue;
     page.AddGauge("etcd_network_active_peers", "1 if this member is connected to the peer.",
                   peers[member].active, labels);
@@ -367,15 +382,18 @@ void AddSlownessMetrics(const Gauges& g, MetricsPage& page) {
   }
   if (health_stats.sync_time) {
     page.AddGauge("kvd_disk_sync_seconds",
-                  "Recent median log sync time, or the age of a hanging sync if that is longer.",
+                  "Median duration of recent Raft log syncs, or how long the current sync has been "
+                  "running if that is longer.",
                   absl::ToDoubleSeconds(*health_stats.sync_time));
   }
   if (health_stats.cpu_delay) {
-    page.AddGauge("kvd_cpu_delay_seconds", "Recent median delay of this member's timers.",
+    page.AddGauge("kvd_cpu_delay_seconds",
+                  "How late this member's timers fire (median over the last five seconds).",
                   absl::ToDoubleSeconds(*health_stats.cpu_delay));
   }
   page.AddGauge("kvd_cpu_throttled_ratio",
-                "Fraction of time throttled by a CPU limit, or 0 if no limit is known.",
+                "Fraction of time that the process was throttled by a CPU limit, or 0 if no limit "
+                "was detected.",
                 health_stats.cpu.throttled.value_or(0));
   if (const std::optional<absl::Duration>& skew = g.replica.health_stats->clock_skew) {
     page.AddGauge("kvd_clock_skew_seconds",
@@ -462,12 +480,12 @@ struct Metrics::State {
 
   Histogram& fsync =
       NewHistogram("etcd_disk_wal_fsync_duration_seconds",
-                   "Duration of syncing a batch of log entries to disk.", DiskBuckets());
+                   "Time taken to sync a batch of log entries to disk.", DiskBuckets());
   Counter& log_bytes =
       NewCounter("etcd_disk_wal_write_bytes_total", "Bytes of log entries synced to disk.");
   Histogram& apply =
       NewHistogram("etcd_disk_backend_commit_duration_seconds",
-                   "Duration of applying a batch of committed entries.", DiskBuckets());
+                   "Time taken to apply a batch of committed entries.", DiskBuckets());
   Counter& slow_apply = NewCounter("etcd_server_slow_apply_total",
                                    "Batches of entries that took more than 100 ms to apply.");
   Counter& proposals_failed = NewCounter("etcd_server_proposals_failed_total", "Failed proposals.");
@@ -477,9 +495,9 @@ struct Metrics::State {
       NewCounter("etcd_server_leader_changes_seen_total", "Leader changes seen by this member.");
   Histogram& snapshot_sent =
       NewHistogram("kvd_snapshot_send_duration_seconds",
-                   "Duration of sending a snapshot to a follower.", ExponentialBuckets(0.1, 14));
+                   "Time taken to send a snapshot to a follower.", ExponentialBuckets(0.1, 14));
   Histogram& snapshot_installed = NewHistogram("kvd_snapshot_install_duration_seconds",
-                                               "Duration of installing a snapshot from the leader.",
+                                               "Time taken to install a snapshot from the leader.",
                                                ExponentialBuckets(0.1, 14));
 
   PerPeer<Counter> peer_sent{
@@ -499,7 +517,7 @@ struct Metrics::State {
   Family<prometheus::Gauge>& certificate_days =
       prometheus::BuildGauge()
           .Name("kvd_tls_certificate_expiry_days")
-          .Help("Days until the certificate of a port expires.")
+          .Help("Days until the port's TLS certificate expires.")
           .Register(registry);
 
   Counter& ranges = NewCounter("etcd_mvcc_range_total", "Range requests from clients.");

@@ -23,8 +23,9 @@ INTRODUCTION = """\
 Each member serves these metrics at `/metrics`, on its admin port and on its client port. The
 [alerts and the dashboard](../operate/monitoring.md#set-up-prometheus-and-grafana) use them.
 
-Labels name a member by its ID in hex digits, as `kvctl member list` prints it. A metric without a unit is a
-count, an index or a flag. Some series appear only after their first event.
+Labels identify members by their hexadecimal IDs, as shown by `kvctl member list`. A metric with no unit listed
+is a count, an index, a ratio, a rate or a 0/1 value. Some series don't appear until the event they measure has
+occurred at least once.
 """
 SECTIONS = {
     "Metrics of kvd": ("kvd_",),

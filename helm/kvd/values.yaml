@@ -1,4 +1,4 @@
-# <name> below stands for the name of the chart's objects, which is kvd for a release named kvd.
+# Below, <name> stands for the base name of the objects that the chart creates: kvd for a release named kvd.
 
 ## Common settings
 
@@ -20,12 +20,13 @@ image:
   pullSecrets: []
 
 persistence:
-  # -- Give each member a PersistentVolume. Otherwise its data is in an emptyDir, and is lost with the pod.
+  # -- Give each member a PersistentVolume. If false, each member stores its data in an emptyDir, and the data
+  # is lost when the pod is deleted.
   enabled: true
   # -- Size of each volume. kvd uses up to 40% of it for data and keeps the rest for compaction and snapshots.
   size: 10Gi
-  # -- Choose a StorageClass with fast fsync. Empty uses the default class, and `-` binds only to existing
-  # volumes without a class.
+  # -- StorageClass for the volumes; choose one with fast fsync. Leave it empty to use the default class, or
+  # set it to `-` to bind only to existing volumes that have no class.
   storageClass: ""
   # -- `ReadWriteOnce` or `ReadWriteOncePod`.
   accessModes: [ReadWriteOnce]
@@ -39,25 +40,27 @@ persistence:
 resources:
   # -- Resource requests for each member.
   requests: {cpu: 250m, memory: 512Mi}
-  # -- kvd sizes its caches to fit the memory limit. Avoid a CPU limit, because a throttled member misses
-  # heartbeats and causes elections.
+  # -- Resource limits for each member. kvd sizes its caches to fit the memory limit. Avoid a CPU limit,
+  # because a throttled member misses heartbeats and causes elections.
   limits: {memory: 1Gi}
 
-# -- Any other kvd flag, without its dashes; see docs/reference/flags.md. For example: `quota-backend-bytes: 4Gi`,
-# `election-timeout: 2500` or `log-format: json`. Changing `log-level` or `quota-backend-bytes` doesn't restart
-# the pods. The chart's own defaults are `auto-compaction-retention: 1h`, `busy-poll: false`, `shutdown-delay: 5s`,
-# `shutdown-drain-timeout: 15s` and `shutdown-guard-max-wait: 120s`.
+# -- Any kvd flags that the chart doesn't manage itself, without the leading `--`; see
+# docs/reference/flags.md. For example: `quota-backend-bytes: 4Gi`, `election-timeout: 2500` or `log-format:
+# json`. Changing `log-level` or `quota-backend-bytes` doesn't restart the pods. The chart's own defaults are
+# `auto-compaction-retention: 1h`, `busy-poll: false`, `shutdown-delay: 5s`, `shutdown-drain-timeout: 15s` and
+# `shutdown-guard-max-wait: 120s`.
 config: {}
 
-# -- The Service <name>, which clients connect to.
+# -- The Service that clients connect to, named <name>.
 service:
   # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two require authentication or allowUnauthenticated.
   type: ClusterIP
   # -- Client port.
   port: 2379
-  # -- Node port. With 0, Kubernetes picks one.
+  # -- Node port. If 0, Kubernetes picks one.
   nodePort: 0
-  # -- Networks that may reach the load balancer, such as `[192.0.2.0/24]`. Empty allows all.
+  # -- Networks that may reach the load balancer, such as `[192.0.2.0/24]`. If empty, all networks are
+  # allowed.
   loadBalancerSourceRanges: []
   # -- Load balancer implementation.
   loadBalancerClass: ""
@@ -66,7 +69,7 @@ service:
   # -- Allow a NodePort or LoadBalancer without authentication. Anyone who reaches it can then read and change
   # every key.
   allowUnauthenticated: false
-  # -- Annotations for the Service, such as those of a cloud load balancer.
+  # -- Annotations for the Service, for example to configure a cloud load balancer.
   annotations: {}
   # -- `SingleStack`, `PreferDualStack` or `RequireDualStack`, for all Services.
   ipFamilyPolicy: ""
@@ -78,10 +81,11 @@ service:
 metrics:
   # -- Have the Prometheus operator scrape the members. Enable either this or podMonitor.
   serviceMonitor: {enabled: false, interval: 30s, labels: {}}
-  # -- Use a PodMonitor instead.
+  # -- Use a PodMonitor instead of a ServiceMonitor.
   podMonitor: {enabled: false, interval: 30s, labels: {}}
-  # -- If Prometheus discovers the pods in another way, give the PromQL matchers that select this release's
-  # members, such as `job="pods", namespace="shop", app="kvd"`. The alerts and the dashboard use them.
+  # -- If Prometheus discovers the pods some other way, set this to the PromQL label matchers that select this
+  # release's members, such as `job="pods", namespace="shop", app="kvd"`. The alerts and the dashboard use
+  # these matchers.
   selector: ""
   # -- Alerting rules for the Prometheus operator; see docs/operate/troubleshooting.md.
   prometheusRule:
@@ -91,7 +95,8 @@ metrics:
     labels: {}
     # -- Labels to add to each alert, such as `team: storage`.
     alertLabels: {}
-    # -- URL of your copy of docs/operate/troubleshooting.md. Each alert links to its section there.
+    # -- URL of your copy of docs/operate/troubleshooting.md. Each alert links to its own section of that
+    # page.
     runbookUrl: docs/operate/troubleshooting.md
     # -- Alerts to leave out, such as `KvdSlowPeer`.
     disabled: []
@@ -101,11 +106,12 @@ metrics:
 ## Security
 
 tls:
-  # -- To enable TLS on the client port, set one of generate, secretName and issuerRef. Renewed certificates are
-  # picked up without a restart. The admin port (probes and metrics) has neither TLS nor authentication.
+  # -- To enable TLS on the client port, set one of `generate`, `secretName` or `issuerRef`. Renewed
+  # certificates are picked up without a restart. The admin port (probes and metrics) has neither TLS nor
+  # authentication.
   client:
-    # -- Let the members create a CA, and issue and renew their own certificates. Clients trust ca.crt in the
-    # ConfigMap <name>-auto-ca.
+    # -- Let the members create a CA, and issue and renew their own certificates. Configure clients to trust
+    # ca.crt from the ConfigMap <name>-auto-ca.
     generate: false
     # -- Your own Secret with tls.crt, tls.key and ca.crt. The certificate must be valid for
     # <name>.<namespace>.svc, *.<name>-peer.<namespace>.svc and localhost.
@@ -113,27 +119,32 @@ tls:
     # -- A cert-manager issuer that provides ca.crt, such as `{name: my-ca, kind: ClusterIssuer}`. The certificate
     # is stored in the Secret <name>-tls.
     issuerRef: {}
-    # -- Additional names for a generated or issued certificate, such as a load balancer's. With generate, IP
-    # addresses work too.
+    # -- Additional DNS names, such as a load balancer's host name, to include in a certificate created
+    # through `generate` or `issuerRef`. With `generate`, you can also list IP addresses.
     extraDnsNames: []
     # -- Also accept plaintext on the same port while you move clients to TLS.
     allowPlaintext: false
-    # -- Require a client certificate signed by ca.crt (mutual TLS). With auth.enabled, its common name is the
-    # user. kvctl in the pods presents the server certificate, so that must allow client authentication too.
+    # -- Require a client certificate signed by ca.crt (mutual TLS). With auth.enabled, the certificate's
+    # common name is used as the user name. Inside the pods, kvctl uses the server certificate as its client
+    # certificate, so the server certificate must also be valid for client authentication.
     requireCertificates: false
 
 auth:
   # -- Create the root user and require clients to authenticate. Setting this back to false doesn't turn
-  # authentication off. kvctl in the pods runs as root, so anyone who can `kubectl exec` into them is root.
+  # authentication off. Inside the pods, kvctl authenticates as kvd's root user, so anyone who can `kubectl
+  # exec` into a pod has root access to kvd.
   enabled: false
-  # -- Users and their key prefixes, such as `shop: {passwordKey: shop, readwrite: [/shop/], read: [/config/]}`.
-  # Each needs one of `passwordKey` (a key in usersSecretName), `serviceAccount` (NAME or NAMESPACE/NAME, templated)
-  # and `certificate: true`. `roles` can list root and kvd:observer. Changes apply without a restart.
+  # -- Users and the key prefixes they can access, such as `shop: {passwordKey: shop, readwrite: [/shop/],
+  # read: [/config/]}`. Each user needs exactly one of `passwordKey` (a key in the Secret named by
+  # `usersSecretName`), `serviceAccount` (NAME or NAMESPACE/NAME, rendered as a template) or `certificate:
+  # true`. To grant a user the `root` or `kvd:observer` role, list it under `roles`. Changes apply without a
+  # restart.
   users: {}
-  # -- Your Secret with these users' passwords (templated). Defaults to <name>-users.
+  # -- Name of your Secret that holds the passwords for `auth.users`. The name is rendered as a template.
+  # Defaults to <name>-users.
   usersSecretName: ""
-  # -- Your Secret with the root password in its `password` key. By default the members generate one and store it
-  # in the Secret <name>-root. To change the password, edit the Secret.
+  # -- Name of your own Secret that holds the root password under the key `password`. By default, the members
+  # generate a password and store it in the Secret <name>-root. To change the password, edit the Secret.
   secretName: ""
   # -- Let pods authenticate with a ServiceAccount token for this audience, such as `kvd`. Requires TLS.
   serviceAccountAudience: ""
@@ -144,20 +155,23 @@ quotas: {}
 
 peer:
   # -- Members always encrypt and authenticate their connections with a shared key, which they generate and store
-  # in the Secret <name>-peer. To use your own, name a Secret whose `keys` key holds the output of `kvctl peer-key`.
-  # For a running cluster, it must include the current key.
+  # in the Secret <name>-peer. To use your own key, set this to the name of a Secret that has the output of
+  # `kvctl peer-key` in its `keys` entry. If the cluster is already running, that entry must include the key
+  # currently in use.
   secretName: ""
 
 networkPolicy:
-  # -- Only members can reach the peer port. By default, only the release's namespace can reach the client port,
-  # or every namespace once TLS and authentication are both required, and anyone can reach the admin port.
+  # -- Create NetworkPolicies that allow only members to reach the peer port. By default, the client port is
+  # reachable only from the release's namespace, but it opens to all sources once both TLS and authentication
+  # are required. The admin port is open to all sources by default.
   enabled: true
-  # -- NetworkPolicyPeers that may reach the client port instead, such as `{namespaceSelector: {}}`.
+  # -- NetworkPolicyPeers that may reach the client port, such as `{namespaceSelector: {}}`. If set, this list
+  # replaces the default rule for that port.
   allowClientsFrom: []
   # -- NetworkPolicyPeers that may reach the admin port.
   allowMetricsFrom: []
 
-# -- The pods' ServiceAccount. To use an existing one, set `create: false` and its `name`.
+# -- The pods' ServiceAccount. To use an existing one, set `create: false` and put its name in `name`.
 serviceAccount: {create: true, name: "", annotations: {}}
 
 # -- Create the Role and RoleBinding that the members need. Before you turn this off, grant their ServiceAccount
@@ -183,13 +197,14 @@ containerSecurityContext:
 
 # -- Continuous backup; see docs/operate/kubernetes-recovery.md#enable-backups.
 backup:
-  # -- Where to back up: `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`, or `file:///path` on a
-  # volume in extraVolumeMounts that all pods share.
+  # -- Where to store the backup: `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`, or
+  # `file:///path` on a volume in extraVolumeMounts that all pods share.
   url: ""
-  # -- A Secret with the output of `kvctl backup key` in `keys`, and optionally an AWS credentials file in
-  # `credentials`. Without it, the backup isn't encrypted. Changes to the Secret apply without a restart.
+  # -- A Secret with the output of `kvctl backup key` in its `keys` entry and, optionally, an AWS credentials
+  # file in its `credentials` entry. Without this Secret, the backup isn't encrypted. Changes to the Secret
+  # apply without a restart.
   secretName: ""
-  # -- Verify the S3 server's certificate against `ca.crt` in that Secret.
+  # -- Verify the S3 server's certificate against `ca.crt` in the Secret named by `backup.secretName`.
   privateCa: false
   # -- How far back you can restore.
   retention: 7d
@@ -198,36 +213,42 @@ backup:
 
 # -- Bootstrap the cluster from a kvd or etcd backup if all volumes are empty. Existing data is never overwritten.
 restore:
-  # -- Turn the restore on. It needs exactly one source: pvc, upload or url.
+  # -- Enable restoring from a backup. You must also set exactly one source: `pvc`, `upload` or `url`.
   enabled: false
   source:
-    # -- A PersistentVolumeClaim and the path of the backup file in it. Every pod mounts it read-only.
+    # -- A PersistentVolumeClaim and the path of the backup file on that volume. Every pod mounts the volume
+    # read-only.
     pvc: {claim: "", file: ""}
-    # -- Wait until you send the file with `kubectl exec -i POD -- kvctl snapshot restore - < FILE`.
+    # -- Have the cluster wait for you to upload the backup file with `kubectl exec -i POD -- kvctl snapshot
+    # restore - < FILE`.
     upload: false
     # -- The URL of a continuous backup. The key and credentials come from backup.secretName.
     url: ""
-    # -- The cluster to restore if the URL holds several, as printed by `kvctl backup list`. Use --set-string.
+    # -- ID of the cluster to restore, as printed by `kvctl backup list`, if the URL holds backups of several
+    # clusters. On the Helm command line, set it with --set-string so that it isn't parsed as a number.
     clusterId: ""
-    # -- Restore the URL's state at this time (`2026-05-04T12:30:00Z`) instead of the latest.
+    # -- When restoring from `url`, restore the data as of this time (such as `2026-05-04T12:30:00Z`) instead
+    # of the latest state.
     time: ""
-    # -- Restore the URL's state at this revision instead of the latest.
+    # -- When restoring from `url`, restore the data as of this revision instead of the latest state.
     revision: 0
-  # -- Added to the backup's revision, so that clients of the lost cluster notice and reload. For an upload, pass
-  # --bump-revision to kvctl instead.
+  # -- Number added to the backup's revision, so that clients of the lost cluster detect the restore and
+  # reload their data. With `restore.source.upload`, pass --bump-revision to kvctl instead.
   bumpRevision: 1000000000
 
-# -- After a permanent loss of quorum, the surviving pod to rebuild from and the old cluster's ID, as printed
-# by `kvctl recover plan`. It takes effect once, when you next restart that pod.
+# -- To recover from a permanent loss of quorum, set `pod` to the surviving pod to rebuild from and `cluster`
+# to the old cluster's ID. `kvctl recover plan` prints both. The setting takes effect only once, the next time
+# you restart that pod.
 recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 ## Scheduling and updates
 
-# -- With mode `soft`, two members share a node only if there is no other. With `hard` they never do, and a pod
-# without a node of its own stays Pending. Spreading over zones is always soft.
+# -- With mode `soft`, two members share a node only if no other node is available. With `hard`, they never
+# share one, and a pod that can't get a node of its own stays Pending. Spreading across zones is always soft
+# (best effort).
 spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
 
-# -- The pods' `topologySpreadConstraints`, which replace `spread`.
+# -- The pods' `topologySpreadConstraints`. If set, `spread` is ignored.
 topologySpreadConstraints: []
 
 # -- The pods' `affinity`.
@@ -245,7 +266,7 @@ priorityClassName: ""
 # -- Update only the pods whose ordinal is at least `partition`, to try a change on some members first.
 updateStrategy: {partition: 0}
 
-# -- How long a restarted pod must be ready before an update moves on to the next.
+# -- How long a restarted pod must be ready before a rolling update moves on to the next pod.
 minReadySeconds: 10
 
 # -- Overrides for probe timings and thresholds, such as `liveness: {failureThreshold: 12}`.
@@ -289,11 +310,12 @@ sidecars: []
 # -- Init containers.
 initContainers: []
 
-# -- Any other pod template fields, such as `merge: {spec: {runtimeClassName: gvisor}}`. Lists replace the chart's.
+# -- Any other pod template fields, such as `merge: {spec: {runtimeClassName: gvisor}}`. A list that you set
+# here replaces the chart's list instead of being merged with it.
 podTemplate: {merge: {}}
 
-# -- Additional Kubernetes objects. Strings are rendered as templates. Keep a Secret that pods mount in this list
-# until all of them are updated.
+# -- Additional Kubernetes objects. Strings are rendered as templates. If the pods mount a Secret from this
+# list, keep it in the list until all pods have been updated to stop using it.
 extraObjects: []
 
 # -- Values shared with a parent chart.

@@ -17,9 +17,11 @@ INTRODUCTION = """\
 
 <!-- Generated. Change helm/kvd/values.yaml, and run: KVD_REWRITE=1 pytest tests/system/docs/chart_values_test.py -->
 
-These are the settings of the [Helm chart](../../helm/kvd/README.md). Put the ones that you change into
-[a values file](../operate/kubernetes.md#change-settings); any other [kvd flag](flags.md) goes under `config`.
-`<name>` stands for the name of the chart's objects, which is `kvd` for a release named `kvd`.
+These are the settings of the [Helm chart](../../helm/kvd/README.md). Put any values you want to change in
+[a values file](../operate/kubernetes.md#change-settings). To set a [kvd flag](flags.md) that the chart doesn't
+manage itself, add it under `config`.
+`<name>` stands for the base name of the Kubernetes objects that the chart creates. For a release named `kvd`,
+it is `kvd`.
 """
 TABLE = "\n{}\n\n| value | default | meaning |\n|---|---|---|\n"
 

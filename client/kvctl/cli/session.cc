@@ -225,7 +225,7 @@ const std::vector<Flag>& GlobalFlags() {
        "127.0.0.1:2379"},
       {"write-out", &Globals::write_out, "output format: fields, json, protobuf, simple or table",
        "simple", 'w', "fields,json,protobuf,simple,table"},
-      {"yes", &Globals::yes, "skip the confirmation prompts of interactive use", "", 'y'},
+      {"yes", &Globals::yes, "skip confirmation prompts, which appear only in a terminal", "", 'y'},
       {"hex", &Globals::hex, "print byte strings and IDs in hexadecimal"},
       {"dial-timeout", &Globals::dial_timeout, "timeout for connecting to an endpoint", "2s"},
       {"command-timeout", &Globals::command_timeout, "timeout for a request, including retries",

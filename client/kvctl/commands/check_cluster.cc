@@ -400,9 +400,9 @@ Command CheckCommand() {
       .text =
           "Checks that all members respond and agree on the leader. Then writes a key,\n"
           "reads it from each endpoint, deletes it, and checks that a watch reports both\n"
-          "changes. Members that aren't in --endpoints must also apply the write. If\n"
-          "continuous backup is enabled, the command waits up to 30s (or --command-timeout)\n"
-          "for the upload, and fails if the backup isn't working.\n\n"
+          "changes. It also checks that members not listed in --endpoints have applied the\n"
+          "write. If continuous backup is enabled, the command waits up to 30s (or\n"
+          "--command-timeout) for the upload, and fails if the backup isn't working.\n\n"
           "Finally, it prints an ADVICE line wherever the cluster deviates from the\n"
           "checklist in docs/operate/production.md. The exit code is 1 if any test fails;\n"
           "advice doesn't affect it.\n\n"

@@ -433,9 +433,9 @@ Command ImportCommand() {
       .summary = "Import key-value pairs from a file",
       .arguments = "<file>",
       .text =
-          "The file must be in the format of `kvctl export`: one JSON object per line, with\n"
-          "the key and value in base64. Other fields are ignored, and leases are not\n"
-          "imported. Use `-` to read standard input.\n\n"
+          "The file must be in the format produced by `kvctl export`: one JSON object per\n"
+          "line, with the key and value in base64. Other fields are ignored, and leases are\n"
+          "not imported. Use `-` to read standard input.\n\n"
           "Progress is saved in <file>.progress until the import completes, so you can\n"
           "resume an interrupted import by running the same command again. An import from\n"
           "standard input cannot be resumed.\n\n"

@@ -210,9 +210,10 @@ Command PutCommand() {
   if (CalledAsEtcd()) return put;
   put.run = PutKey;
   put.text =
-      "Reads the value from standard input if it is not given. Put `--` before a key or value\n"
-      "that begins with a dash. A put without --ttl or --keep-ttl removes the key's TTL.\n"
-      "If the condition of --if-absent or --if-mod-revision fails, the exit code is 9.\n\n"
+      "Reads the value from standard input if it is not given. Put `--` before a key or\n"
+      "value that begins with a dash. A put without --ttl or --keep-ttl removes the\n"
+      "key's TTL. The exit code is 9 if the --if-absent or --if-mod-revision condition\n"
+      "isn't met.\n\n"
       "Examples:\n"
       "  kvctl put greeting hello\n"
       "  kvctl put config < config.json\n"

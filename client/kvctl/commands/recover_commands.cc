@@ -277,10 +277,10 @@ std::vector<Command> RecoveryCommands() {
       .name = "plan",
       .summary = "Show where the newest data is, what may be lost, and how to recover",
       .text =
-          "This command is read-only and works without a quorum. Each endpoint queries all\n"
-          "the processes it knows about and reads the continuous backup, so list every\n"
-          "endpoint that you can reach. If kvd runs with --auth-root-password-file, the\n"
-          "root password is required.\n\n"
+          "This command is read-only and works without a quorum. List every endpoint that\n"
+          "you can reach, because each one queries only the kvd processes that it knows\n"
+          "about. Each endpoint also reads the continuous backup. If kvd runs with\n"
+          "--auth-root-password-file, the root password is required.\n\n"
           "Examples:\n"
           "  kvctl recover plan\n"
           "  kvctl --user root --password-file root.password recover plan\n"
@@ -294,9 +294,9 @@ std::vector<Command> RecoveryCommands() {
           "Run this command on the same machine as one of the kvd processes. It fails if any\n"
           "process still has data. The new cluster starts without the old cluster's data unless\n"
           "you restore a backup. If kvd runs with --auth-root-password-file, add --user root.\n\n"
-          "If a disk from the old cluster comes back, its member halts and keeps its data.\n"
-          "Running this command against that member stops the process. On its next start,\n"
-          "it moves the data aside and joins the new cluster.\n\n"
+          "If a member starts with a disk from the old cluster, it halts and leaves the\n"
+          "data intact. Running this command against that member stops the process. On its\n"
+          "next start, it moves the data aside and joins the new cluster.\n\n"
           "Example:\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl recover forget 1f2e3d4c5b6a7988",
       .run = WithUsageCheck(ForgetCluster)};

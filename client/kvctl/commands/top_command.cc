@@ -284,9 +284,9 @@ Command TopCommand() {
   return {.name = "top",
           .summary = "Show live load by member, prefix, client or quota",
           .text =
-              "writes/s counts new revisions and entries/s counts applied log entries, both\n"
-              "since the previous update. On a terminal the table is redrawn in place;\n"
-              "otherwise each update is appended.\n\n"
+              "The writes/s column shows the rate of new revisions, and entries/s shows the\n"
+              "rate of applied log entries. Both are measured since the previous update. On a\n"
+              "terminal the table is redrawn in place; otherwise each update is appended.\n\n"
               "--by prefix and --by client show the 20 busiest prefixes or clients in the\n"
               "cluster, with rates estimated from a sample of the last 10 seconds. They require\n"
               "the root or kvd:observer role.\n\n"

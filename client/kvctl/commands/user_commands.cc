@@ -474,9 +474,10 @@ std::vector<Command> UserCommands() {
       RoleCommand(),
       {.name = "hash-password",
        .summary = "Print a password hash for a member's password file",
-       .text = "Use the output in --auth-root-password-file or in a declared user's\n"
-               "password-file, so that the plaintext password isn't stored on kvd's hosts. Each\n"
-               "run prints a different hash, so generate it once and copy it to every member.\n\n"
+       .text = "To keep plaintext passwords off kvd's hosts, put the hash in the file named by\n"
+               "--auth-root-password-file, or in the password-file of a user listed in\n"
+               "--auth-users-file. Each run prints a different hash, so generate it once and\n"
+               "copy it to every member.\n\n"
                "Example:\n"
                "  kvctl hash-password --interactive=false < shop.password > shop.hash",
        .run = WithUsageCheck(PrintPasswordHash),

@@ -26,7 +26,7 @@ constexpr std::string_view kFirstScreen = R"(Common commands:
   kvctl del /app/color              # Delete a key.
   kvctl status                      # Show the health of all members.
   kvctl snapshot save backup.db     # Save a backup.
-  kvctl help get                    # Show the flags and examples of a command.
+  kvctl help get                    # Show flags and examples for a command.
 
 Common flags (`kvctl context` saves the first three):
   --endpoints HOST:PORT,...   the members (default: 127.0.0.1:2379)
@@ -114,8 +114,9 @@ std::vector<Command> UtilityCommands() {
        .text = "All members of a cluster need the same key. Anyone who has it can act as a\n"
                "member.\n\n"
                "To rotate the key, put the new key on the first line of the file on every\n"
-               "member, and keep the old key on the second line. Once all members have logged\n"
-               "the new key, delete the old one. No restart is needed.\n\n"
+               "member, and keep the old key on the second line. Once every member's log shows\n"
+               "the new key's key-id, wait ten seconds and delete the old key. No restart is\n"
+               "needed.\n\n"
                "Example:\n"
                "  (umask 077; kvctl peer-key > peer.secret)",
        .run = PrintPeerKey},
@@ -140,9 +141,10 @@ Command UnsupportedEtcdctlCommand(std::string_view name) {
 
 const Command& Root() {
   static const Command root = [] {
-    Command made{.name = "kvctl",
-                 .summary = "Command-line client for kvd and other servers with the etcd v3 API.",
-                 .text = kFirstScreen};
+    Command made{
+        .name = "kvctl",
+        .summary = "Command-line client for kvd and other servers that implement the etcd v3 API.",
+        .text = kFirstScreen};
     const auto add = [&made](std::string_view group,
                              std::initializer_list<std::vector<Command>> tables) {
       for (const std::vector<Command>& table : tables) {

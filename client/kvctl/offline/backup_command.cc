@@ -218,19 +218,19 @@ std::vector<Command> ReplayCommands() {
       .summary = "Verify a continuous backup by restoring it into a scratch directory",
       .text =
           "Runs a trial restore with the given flags, reads every value, and compares the\n"
-          "checksums with those that the cluster recorded. If the latest state passes,\n"
-          "kvctl saves that result in the backup.\n\n"
+          "checksums with those that the cluster recorded. If you verify the latest state\n"
+          "and the check succeeds, kvctl records the result in the backup.\n\n"
           "Examples:\n"
           "  kvctl backup verify s3://bucket/prefix --key-file backup.key"};
   const Command restore{
       .name = "restore",
       .summary = "Restore a continuous backup into a new data directory",
       .text =
-          "Restores the latest state, or the state at --to-time or --to-revision. If that isn't\n"
-          "possible, the error lists the restorable ranges. Restore on one member, leave the\n"
-          "other data directories empty, and start all members. The revision is increased in\n"
-          "steps of --bump-revision until it is well above that of every cluster that has a\n"
-          "backup at the URL.\n\n"
+          "Restores the latest state, or the state at --to-time or --to-revision. If that\n"
+          "isn't possible, the error lists the restorable ranges. Restore on one member,\n"
+          "leave the other data directories empty, and start all members. kvctl raises the\n"
+          "revision by a multiple of --bump-revision, so that it is well above the revision\n"
+          "of any cluster backed up at this URL.\n\n"
           "Examples:\n"
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"
@@ -264,13 +264,13 @@ Command BackupCommand() {
       {.name = "list",
        .summary = "List the time ranges that a continuous backup can restore",
        .arguments = "<url>",
-       .text =
-           "Prints one line per range. Each cluster or timeline has its own range, and a gap in\n"
-           "the backup starts a new one. kvctl skips any objects that it finds to be incomplete\n"
-           "or forged. Without the key, it sees only names and sizes, and CHECKED shows \"no\".\n"
-           "Only `kvctl backup verify` reads everything that a restore needs.\n\n"
-           "Examples:\n"
-           "  kvctl backup list s3://bucket/prefix --key-file backup.key",
+       .text = "Prints one line per range. Each cluster or timeline has its own range, and a gap\n"
+               "in the backup starts a new one. kvctl skips any objects that it finds to be\n"
+               "incomplete or forged. Without the encryption key, it can see only object names\n"
+               "and sizes, and the CHECKED column shows \"no\". Only `kvctl backup verify` reads\n"
+               "everything that a restore needs.\n\n"
+               "Examples:\n"
+               "  kvctl backup list s3://bucket/prefix --key-file backup.key",
        .run = ListBackups});
   for (Command& child : children) child.offline = true;
   std::ranges::sort(children, {}, &Command::name);

@@ -622,8 +622,9 @@ std::vector<Command> InitCommands() {
       .name = "cert",
       .summary = "Issue, renew and revoke certificates",
       .text =
-          "These commands only write files in the `kvctl init` directory. Clients trust its\n"
-          "CA, so they need no changes when a host gets a new certificate.",
+          "These commands only write files in the `kvctl init` directory. Clients already\n"
+          "trust the cluster's CA, so you don't need to update them when a host gets a new\n"
+          "certificate.",
       .children = {
           {.name = "ca",
            .summary = "Create a CA for an existing cluster",

@@ -88,8 +88,7 @@ def flags_page(binaries):
         You can also set each flag in the YAML file given by `--config-file` (`/etc/kvd/kvd.yaml` if you use the
         package) or as an environment variable. For example, `--data-dir` becomes `data-dir:` in the file and
         `KVD_DATA_DIR` in the environment. Lists are comma-separated. `kvd --help-all` also shows the etcd flags
-        that
-        kvd accepts and ignores.
+        that kvd accepts and ignores.
         """)
     for title, settings in settings_of(binaries).items():
         text += f"\n## {title}\n\n| Flag | Default | Description |\n|---|---|---|\n"
@@ -162,7 +161,7 @@ def kvctl_page(binaries, version):
     (_, overview), *commands = kvctl_commands(binaries)
     body = f".SH DESCRIPTION\n{roff(overview)}.SH OPTIONS\n{roff(run(binaries / 'kvctl', 'options'))}.SH COMMANDS\n"
     body += "".join(f".SS kvctl {escaped(' '.join(path))}\n{roff(text)}" for path, text in commands)
-    return man_page("kvctl", 1, version, "command-line client for kvd and other servers with the etcd v3 API", body)
+    return man_page("kvctl", 1, version, "command-line client for kvd and other etcd v3 API servers", body)
 
 
 def kvctl_reference(binaries):

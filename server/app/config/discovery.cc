@@ -306,13 +306,14 @@ Flags DiscoveryFlags(Config& config) {
   using enum cli::Type;
   return {
       {"join", Into(config, ReadJoin).As(kList),
-       "initial members, as [name=]host[:port],...; if this host is not listed, it joins the "
-       "cluster that they form",
+       "initial members, as [name=]host[:port],...; a host that is not listed joins the cluster as "
+       "an additional member",
        "none", kDiscoveryGroup},
       {"membership-timeout",
        Into(config.node.membership.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
-       "how long a member must be down before one with an empty disk can replace it; after a "
-       "scale-down, surplus members are removed after three times as long",
+       "how long a member must be down before a new member with an empty disk can replace it; when "
+       "scaling down, a surplus member that did not ask to leave is removed once it has been down "
+       "for three times this timeout",
        "10s", kDiscoveryGroup},
       {"max-voters", IntoNumber(config.node.membership.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; set the same value on all members", "7", kDiscoveryGroup},
@@ -346,7 +347,7 @@ Flags DiscoveryFlags(Config& config) {
        "configmap", kKubernetes},
       ForSecurity({"peer-secret-name", Into(config.discovery.peer_secret_name, ReadKubernetesName),
                    "Kubernetes Secret that holds the peer secret; if the Secret is empty, the "
-                   "members generate one",
+                   "members generate a key",
                    "none", kKubernetes}),
       ForSecurity(
           {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
@@ -366,7 +367,7 @@ Flags DiscoveryFlags(Config& config) {
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.restore.on_total_loss, ReadOnTotalLoss),
        "what to do if all members have lost their data: halt, or restore from --backup-url",
-       "halt (but pods with no persistent volumes and no backup start empty)", kRecovery},
+       "halt; without persistent volumes or a backup, pods start with an empty store", kRecovery},
       {"restore-from", Into(config.node.restore.from, ReadPath),
        "backup file or URL to bootstrap from, or \"-\" to wait for a file to be uploaded; requires "
        "--join or Kubernetes",
@@ -379,8 +380,8 @@ Flags DiscoveryFlags(Config& config) {
        "how long to serve clients after SIGTERM while reporting \"not ready\"", "0s", kStopping},
       {"shutdown-guard-max-wait",
        Into(config.stop.guard_max_wait, ReadDuration, absl::ZeroDuration()),
-       "maximum time to delay shutdown while waiting until the other members can keep a quorum "
-       "without this one; 0s disables the wait",
+       "maximum time to delay shutdown if stopping this member would break the quorum; 0s disables "
+       "the wait",
        "0s", kStopping},
       {"shutdown-drain-timeout", Into(config.drain_timeout, ReadDuration, absl::ZeroDuration()),
        "how long to wait for in-flight requests during shutdown", "5s", kStopping},

@@ -263,8 +263,8 @@ Flags UsedFlags(Config& config) {
        "\"new\" to bootstrap a cluster, or \"existing\" to join one after \"kvctl member add\"",
        "new", kCluster},
       {"heartbeat-interval", Into(config.node.replica.tick, ReadMilliseconds, 10000),
-       "time between leader heartbeats, in milliseconds; can be up to twice this when the cluster "
-       "is idle",
+       "time between leader heartbeats, in milliseconds; an idle leader may wait up to twice as "
+       "long",
        "100", kConsensus},
       {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),
        "time without a leader before an election starts, in milliseconds", "1000", kConsensus},
@@ -344,12 +344,13 @@ Flags UsedFlags(Config& config) {
        R"({"maxsize": 100, "maxbackups": 0})", kLogging},
       {"warning-unary-request-duration",
        IntoClamped(config.services.slow_request, absl::Microseconds(1)),
-       "log requests slower than this, including the client's identity and a latency breakdown",
+       "log requests that take longer than this; each entry has the client's identity and a "
+       "latency breakdown",
        "300ms", kLogging},
       {"slow-member-tolerance",
        Into(config.services.slow_tolerance, ReadDuration, absl::ZeroDuration()),
-       "\"kvctl status\", alerts and the readiness probe do not report this member as slow for "
-       "delays shorter than this",
+       "minimum delay at which the member can be reported as slow by \"kvctl status\", alerts and "
+       "the readiness probe",
        "0s", kLogging},
       {"audit-log", Into(config.logging.audit_output),
        "audit log file (or stdout), with one JSON line for each write and administrative call",

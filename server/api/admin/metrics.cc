@@ -162,7 +162,8 @@ void AddProcess(MetricsPage& page) {
   page.AddGauge("process_open_fds", "Open file descriptors.", files);
   page.AddGauge("process_max_fds", "Maximum number of open file descriptors.", limit.rlim_cur);
   page.AddCounter("kvd_fd_exhaustions_total",
-                  "Number of times the process was short of file descriptors for a new connection.",
+                  "Number of times that accepting a connection failed or hit the connection limit, "
+                  "which depends on the open file limit.",
                   DescriptorShortages());
   page.AddGauge("os_fd_used", "Open file descriptors.", files);
   page.AddGauge("os_fd_limit", "Maximum number of open file descriptors.", limit.rlim_cur);
@@ -199,8 +200,8 @@ void AddGauges(const Gauges& g, MetricsPage& page) {
   page.AddGauge("etcd_server_proposals_pending", "Proposals waiting to be committed and applied.",
                 g.replica.proposals_pending);
   page.AddGauge("etcd_server_quota_backend_bytes",
-                "Maximum size of the data: the quota or what fits on the disks of a quorum of "
-                "voters, whichever is less.",
+                "Effective size limit for the data: the quota, or less if a majority of voters "
+                "lack the disk space for that much.",
                 g.space.limit());
   page.AddGauge("etcd_mvcc_db_total_size_in_bytes", "Size of the data, including old revisions.",
                 db_bytes);
@@ -377,13 +378,13 @@ void AddSlownessMetrics(const Gauges& g, MetricsPage& page) {
   if (!g.replica.health_stats) return;
   const HealthStats& health_stats = g.replica.health_stats->members.at(g.member_id);
   for (const char* cause : {"disk", "processor", "link", "apply"}) {
-    page.AddGauge("kvd_member_slow", "1 if this member is reported as slow, by cause.",
+    page.AddGauge("kvd_member_slow", "1 if this member is reported as slow for the given cause.",
                   ReportedCause(health_stats.slow, g.slow_tolerance) == cause, {{"cause", cause}});
   }
   if (health_stats.sync_time) {
     page.AddGauge("kvd_disk_sync_seconds",
-                  "Median duration of recent Raft log syncs, or how long the current sync has been "
-                  "running if that is longer.",
+                  "Median duration of recent Raft log syncs. A slow sync that is still running "
+                  "counts with its duration so far.",
                   absl::ToDoubleSeconds(*health_stats.sync_time));
   }
   if (health_stats.cpu_delay) {

@@ -28,10 +28,10 @@ is a count, an index, a ratio, a rate or a 0/1 value. Some series don't appear u
 occurred at least once.
 """
 SECTIONS = {
-    "Metrics of kvd": ("kvd_",),
-    "Metrics with etcd's names": ("etcd_",),
-    "Requests": ("grpc_",),
-    "The process": ("process_", "os_"),
+    "kvd metrics": ("kvd_",),
+    "etcd-compatible metrics": ("etcd_",),
+    "Request metrics": ("grpc_",),
+    "Process metrics": ("process_", "os_"),
 }
 # Labels whose values are a short, fixed list.
 LISTED = {

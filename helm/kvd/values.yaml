@@ -53,7 +53,8 @@ config: {}
 
 # -- The Service that clients connect to, named <name>.
 service:
-  # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two require authentication or allowUnauthenticated.
+  # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two require authentication unless you set
+  # `service.allowUnauthenticated`.
   type: ClusterIP
   # -- Client port.
   port: 2379
@@ -110,8 +111,8 @@ tls:
   # certificates are picked up without a restart. The admin port (probes and metrics) has neither TLS nor
   # authentication.
   client:
-    # -- Let the members create a CA, and issue and renew their own certificates. Configure clients to trust
-    # ca.crt from the ConfigMap <name>-auto-ca.
+    # -- Have the members create a CA and use it to issue and renew their own certificates. Configure clients to
+    # trust ca.crt from the ConfigMap <name>-auto-ca.
     generate: false
     # -- Your own Secret with tls.crt, tls.key and ca.crt. The certificate must be valid for
     # <name>.<namespace>.svc, *.<name>-peer.<namespace>.svc and localhost.
@@ -135,10 +136,10 @@ auth:
   # exec` into a pod has root access to kvd.
   enabled: false
   # -- Users and the key prefixes they can access, such as `shop: {passwordKey: shop, readwrite: [/shop/],
-  # read: [/config/]}`. Each user needs exactly one of `passwordKey` (a key in the Secret named by
-  # `usersSecretName`), `serviceAccount` (NAME or NAMESPACE/NAME, rendered as a template) or `certificate:
-  # true`. To grant a user the `root` or `kvd:observer` role, list it under `roles`. Changes apply without a
-  # restart.
+  # read: [/config/]}`. Give each user exactly one of `passwordKey`, `serviceAccount` or `certificate: true`.
+  # `passwordKey` is a key in the Secret named by `usersSecretName`. `serviceAccount` is NAME or NAMESPACE/NAME,
+  # and is rendered as a template. To grant a user the `root` or `kvd:observer` role, list it under `roles`.
+  # Changes apply without a restart.
   users: {}
   # -- Name of your Secret that holds the passwords for `auth.users`. The name is rendered as a template.
   # Defaults to <name>-users.
@@ -197,8 +198,8 @@ containerSecurityContext:
 
 # -- Continuous backup; see docs/operate/kubernetes-recovery.md#enable-backups.
 backup:
-  # -- Where to store the backup: `s3://bucket/prefix`, optionally with `?endpoint=URL&region=R`, or
-  # `file:///path` on a volume in extraVolumeMounts that all pods share.
+  # -- Where to store the backup: `s3://bucket/prefix[?endpoint=URL&region=R]` or `file:///path`. A path must be
+  # on a volume that all pods share, mounted with `extraVolumeMounts`.
   url: ""
   # -- A Secret with the output of `kvctl backup key` in its `keys` entry and, optionally, an AWS credentials
   # file in its `credentials` entry. Without this Secret, the backup isn't encrypted. Changes to the Secret
@@ -236,9 +237,9 @@ restore:
   # reload their data. With `restore.source.upload`, pass --bump-revision to kvctl instead.
   bumpRevision: 1000000000
 
-# -- To recover from a permanent loss of quorum, set `pod` to the surviving pod to rebuild from and `cluster`
-# to the old cluster's ID. `kvctl recover plan` prints both. The setting takes effect only once, the next time
-# you restart that pod.
+# -- Rebuild the cluster from a surviving pod after a permanent loss of quorum. Set `pod` to that pod's name and
+# `cluster` to the old cluster's ID. `kvctl recover plan` prints both. The setting takes effect only once, the
+# next time you restart that pod.
 recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 ## Scheduling and updates

@@ -9,7 +9,7 @@ FILES = pathlib.Path("/run/kvd")
 KEY = b"/greeter/greeting"
 
 tls = grpc.ssl_channel_credentials((FILES / "ca.crt").read_bytes())
-# The keepalive replaces a connection to a machine that has died.
+# Keepalives let gRPC detect a dead server and reconnect.
 keepalive = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 3_000),

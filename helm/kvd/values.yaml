@@ -44,11 +44,10 @@ resources:
   # because a throttled member misses heartbeats and causes elections.
   limits: {memory: 1Gi}
 
-# -- Any kvd flags that the chart doesn't manage itself, without the leading `--`; see
-# docs/reference/flags.md. For example: `quota-backend-bytes: 4Gi`, `election-timeout: 2500` or `log-format:
-# json`. Changing `log-level` or `quota-backend-bytes` doesn't restart the pods. The chart's own defaults are
-# `auto-compaction-retention: 1h`, `busy-poll: false`, `shutdown-delay: 5s`, `shutdown-drain-timeout: 15s` and
-# `shutdown-guard-max-wait: 120s`.
+# -- Any kvd flags that the chart doesn't manage itself, without the leading `--`; see docs/reference/flags.md.
+# For example: `quota-backend-bytes: 4Gi`, `election-timeout: 2500` or `log-format: json`. Changing `log-level` or
+# `quota-backend-bytes` doesn't restart the pods. The chart's own defaults are `auto-compaction-retention: 1h`,
+# `busy-poll: false`, `shutdown-delay: 5s`, `shutdown-drain-timeout: 15s` and `shutdown-guard-max-wait: 120s`.
 config: {}
 
 # -- The Service that clients connect to, named <name>.

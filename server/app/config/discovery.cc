@@ -311,9 +311,8 @@ Flags DiscoveryFlags(Config& config) {
        "none", kDiscoveryGroup},
       {"membership-timeout",
        Into(config.node.membership.reconciler.membership_timeout, ReadDuration, absl::Seconds(1)),
-       "how long a member must be down before a new member with an empty disk can replace it; when "
-       "scaling down, a surplus member that did not ask to leave is removed once it has been down "
-       "for three times this timeout",
+       "how long a member must be down before it can be replaced; a surplus member that is down 3x "
+       "as long is removed",
        "10s", kDiscoveryGroup},
       {"max-voters", IntoNumber(config.node.membership.reconciler.max_voters, 1, raft::kVotersMax),
        "maximum number of voting members; set the same value on all members", "7", kDiscoveryGroup},
@@ -349,11 +348,10 @@ Flags DiscoveryFlags(Config& config) {
                    "Kubernetes Secret that holds the peer secret; if the Secret is empty, the "
                    "members generate a key",
                    "none", kKubernetes}),
-      ForSecurity(
-          {"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
-           "Secret that holds the root password, which is copied to --auth-root-password-file; if "
-           "the Secret is empty, the members generate a password",
-           "none", kKubernetes}),
+      ForSecurity({"auth-secret-name", Into(config.discovery.auth_secret_name, ReadKubernetesName),
+                   "Secret with the root password, which is copied to --auth-root-password-file; "
+                   "kvd generates one if it is empty",
+                   "none", kKubernetes}),
       ForSecurity({"auto-tls-secret-name",
                    Into(config.discovery.ca_secret_name, ReadKubernetesName),
                    "Secret that holds the CA for --auto-tls; if the Secret is empty, the members "
@@ -361,9 +359,8 @@ Flags DiscoveryFlags(Config& config) {
                    "none", kKubernetes}),
 
       {"force-new-cluster", Into(config, ReadForce).As(kOptional),
-       "recover from quorum loss: NAME=CLUSTER[:discard-newer][:NUMBER], where NAME is the member "
-       "whose data to use and CLUSTER is the old cluster's ID; \"kvctl recover plan\" prints the "
-       "value",
+       "recover from quorum loss with member NAME's data: NAME=CLUSTER[:discard-newer][:NUMBER]; "
+       "see \"kvctl recover plan\"",
        "none", kRecovery, /*may_reload=*/true},
       {"bootstrap-on-total-loss", Into(config.node.restore.on_total_loss, ReadOnTotalLoss),
        "what to do if all members have lost their data: halt, or restore from --backup-url",

@@ -269,8 +269,8 @@ Flags UsedFlags(Config& config) {
       {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),
        "time without a leader before an election starts, in milliseconds", "1000", kConsensus},
       {"leader-priority", Into(config, ReadLeaderPriority),
-       "this member's priority (0 to 1000), or a list such as m1=2,m3=0; the healthy voter with "
-       "the highest priority becomes the leader",
+       "priority from 0 to 1000, or a list such as m1=2,m3=0; the healthy voter with the highest "
+       "priority becomes leader",
        "1", kConsensus},
       {"busy-poll", Into(config.busy_poll),
        "poll briefly for work before sleeping; lowers latency at high request rates but uses more "
@@ -328,8 +328,7 @@ Flags UsedFlags(Config& config) {
       {"memory-bytes",
        IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes"),
        "memory for the Raft log, write buffers and caches, in bytes",
-       "50% of the container's memory limit; without a limit, 12.5% of RAM (at least 180 MiB, at "
-       "most 2 GiB)",
+       "50% of the container's memory limit; without one, 12.5% of RAM, between 180 MiB and 2 GiB",
        kLimits},
       {"log-level", Into(config.logging.level, ReadLogLevel),
        "minimum log level: debug, info, warn or error", "info", kLogging, kReloads},

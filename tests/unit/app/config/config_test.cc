@@ -761,8 +761,8 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        {},
        "",
        "--memory-bytes=\"1000\": must be a whole number of bytes from 33554432 to 1099511627776; "
-       "correct it, or remove it to use the default (50% of the container's limit, or else 12.5% "
-       "of RAM, from 180 MiB to 2 GiB)"},
+       "correct it, or remove it to use the default (50% of the container's memory limit; without "
+       "one, 12.5% of RAM, between 180 MiB and 2 GiB)"},
       {{"--initial-cluster-state=old"},
        {},
        "",

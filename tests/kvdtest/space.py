@@ -1,6 +1,7 @@
 """Fills a member until it refuses writes."""
 
 import os
+import shutil
 import subprocess
 
 import pytest
@@ -47,3 +48,11 @@ def small_disk(member, megabytes):
     )
     if mounted.returncode != 0:
         pytest.skip("cannot mount a small file system (needs root)")
+
+
+def shrink_disk(member, other_program, megabytes):
+    """Grows the empty file `other_program` so that the member's files and the free space add up to `megabytes`.
+
+    Unlike the free space, this sum doesn't depend on whether a flush or a compaction is running.
+    """
+    os.posix_fallocate(other_program.fileno(), 0, shutil.disk_usage(member.data_dir).total - (megabytes << 20))

@@ -17,7 +17,7 @@ from kvdtest.environment import BIN
 from kvdtest.falsify import falsify
 from kvdtest.members import identity, joiners, voters
 from kvdtest.printed import blocks
-from kvdtest.space import NO_SPACE, fill
+from kvdtest.space import NO_SPACE, fill, shrink_disk
 
 PAGE = "docs/operate/recovery.md"
 TROUBLESHOOTING = "docs/operate/troubleshooting.md"
@@ -95,22 +95,23 @@ def on_small_disk(new_cluster, stack):
     return cluster, member
 
 
-def occupy(stack, member, but):
+def occupy(stack, member):
     """Fills the member's disk with a file that it cannot see. Closing the file frees the space."""
     file = stack.enter_context(tempfile.TemporaryFile(dir=member.data_dir))
-    os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free - but)
+    os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(member.data_dir).free)
     return file
 
 
 def test_a_disk_that_is_short_of_space(new_cluster, stack):
     cluster, member = on_small_disk(new_cluster, stack)
-    for number in range(20):
+    for number in range(55):
         cluster.kvctl("put", f"bulk/{number}", stdin=os.urandom(1_000_000), text=False)
     for repair in (
         lambda: other.close(),
         lambda: subprocess.run(["mount", "-o", "remount,size=600m", member.data_dir], check=True),
     ):
-        other = occupy(stack, member, but=15_000_000)
+        other = stack.enter_context(tempfile.TemporaryFile(dir=member.data_dir))
+        shrink_disk(member, other, 160)  # That is enough for 50 MB of data.
         await_problem(cluster, "the disk of member m1 is low on space")
         assert NO_SPACE in cluster.kvctl("put", "k", "v", check=False).stderr
         shell(blocks(TROUBLESHOOTING, "Disk is full")[0].replace("/var/lib/kvd", str(member.data_dir)))
@@ -120,7 +121,7 @@ def test_a_disk_that_is_short_of_space(new_cluster, stack):
 
 def test_a_disk_that_is_completely_full(new_cluster, stack):
     cluster, member = on_small_disk(new_cluster, stack)
-    with occupy(stack, member, but=0):
+    with occupy(stack, member):
         # A deletion is never refused, and needs space in the log.
         await_condition(
             "a failed write",
@@ -143,7 +144,7 @@ def test_a_disk_that_is_completely_full(new_cluster, stack):
 
 def test_a_stop_on_a_full_disk_is_clean(new_cluster, stack):
     cluster, member = on_small_disk(new_cluster, stack)
-    with occupy(stack, member, but=0):
+    with occupy(stack, member):
         assert member.stop() == 0
     member.start()
     assert_has_data(member)

@@ -16,7 +16,7 @@ import pytest
 
 from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.metrics import metric
-from kvdtest.space import NO_SPACE, fill, small_disk
+from kvdtest.space import NO_SPACE, fill, shrink_disk, small_disk
 from kvdtest.users import Client
 
 
@@ -131,11 +131,11 @@ def test_low_disk_space_rejects_writes_only_while_it_lasts():
         stack.callback(subprocess.run, ["umount", "-l", member.data_dir], check=False)
         cluster.start()
         stack.callback(member.kill)
-        for number in range(20):
+        for number in range(55):
             Client(member).do("KV/Put", key=f"bulk/{number:02}", value=os.urandom(1_000_000))
 
         with tempfile.TemporaryFile(dir=member.data_dir) as other_program:
-            os.posix_fallocate(other_program.fileno(), 0, shutil.disk_usage(member.data_dir).free - 15_000_000)
+            shrink_disk(member, other_program, 160)  # That is enough for 50 MB of data.
             await_condition("the disk limit", lambda: metric(member, "kvd_disk_limit_exceeded") == 1)
             for _ in range(50):
                 assert NO_SPACE in Client(member).ask("KV/Put", key="k")
@@ -168,6 +168,8 @@ def test_locks_work_while_one_disk_is_short_and_another_voter_is_down():
         await_condition(
             "the warning", lambda: "quorum depends on a disk" in cluster.kvctl("status", check=False).stderr
         )
+        # The limit can follow a second after the warning, once the stopped voter's last disk report has expired.
+        await_condition("the lower limit", lambda: metric(healthy, "etcd_server_quota_backend_bytes") < 600 << 20)
         for member in (healthy, short):
             cluster.kvctl("lock", "door", "true", endpoints=member.endpoint)
         # Bulk writes are rejected before they fill the disk that the quorum depends on.

@@ -243,15 +243,16 @@ recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 ## Scheduling and updates
 
-# -- With mode `soft`, two members share a node only if no other node is available. With `hard`, they never
-# share one, and a pod that can't get a node of its own stays Pending. Spreading across zones is always soft
-# (best effort).
+# -- With mode `soft`, the scheduler prefers to put members on different nodes, but doesn't guarantee it. With
+# `hard`, they never share a node, and a pod that can't get a node of its own stays Pending. Spreading across
+# zones is always soft (best effort).
 spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
 
 # -- The pods' `topologySpreadConstraints`. If set, `spread` is ignored.
 topologySpreadConstraints: []
 
-# -- The pods' `affinity`.
+# -- The pods' `affinity`. If you set required or preferred `podAntiAffinity` rules here, they replace the rule of
+# the same kind that `spread` adds.
 affinity: {}
 
 # -- The pods' `nodeSelector`.

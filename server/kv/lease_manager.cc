@@ -308,12 +308,14 @@ void LeaseManager::Checkpoint() {
 
 void LeaseManager::Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
                          std::optional<LeaseClient> client) {
-  Begin(RequestKind::kRenew, std::move(ids), timeout, /*forwarded=*/false, std::move(done),
-        std::move(client));
+  Begin({.kind = RequestKind::kRenew, .ids = std::move(ids), .client = std::move(client)}, timeout,
+        std::move(done));
 }
 
-void LeaseManager::TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done) {
-  Begin(RequestKind::kTimeLeft, std::move(ids), timeout, /*forwarded=*/false, std::move(done));
+void LeaseManager::TimeLeft(std::vector<int64_t> ids, Index as_of, absl::Duration timeout,
+                            Done done) {
+  Begin({.kind = RequestKind::kTimeLeft, .ids = std::move(ids), .as_of = as_of}, timeout,
+        std::move(done));
 }
 
 void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
@@ -322,39 +324,31 @@ void LeaseManager::Serve(const std::string& request, absl::Duration timeout,
   if (!ParseFromPeer(request, call)) {
     return caller.Answer(absl::UnavailableError("malformed lease request"));
   }
-  std::optional<LeaseClient> client;
+  Query query{.ids = {call.id()}, .forwarded = true};
+  query.ids.insert(query.ids.end(), call.more_ids().begin(), call.more_ids().end());
+  if (call.ask() == kvd::internal::LeaseCall::TIME_LEFT) query.kind = RequestKind::kTimeLeft;
   if (call.has_users_revision()) {
-    client = LeaseClient{{call.user(), call.auth_revision()}, call.users_revision()};
+    query.client = LeaseClient{{call.user(), call.auth_revision()}, call.users_revision()};
   }
-  const RequestKind kind = call.ask() == kvd::internal::LeaseCall::TIME_LEFT
-                               ? RequestKind::kTimeLeft
-                               : RequestKind::kRenew;
-  std::vector<int64_t> ids(call.more_ids().begin(), call.more_ids().end());
-  ids.insert(ids.begin(), call.id());
-  Begin(
-      kind, std::move(ids), timeout, /*forwarded=*/true,
-      [caller = std::move(caller)](LeaseResult answer) mutable { caller.Answer(Encode(answer)); },
-      std::move(client));
+  if (call.has_as_of()) query.as_of = call.as_of();
+  Begin(std::move(query), timeout, [caller = std::move(caller)](LeaseResult answer) mutable {
+    caller.Answer(Encode(answer));
+  });
 }
 
 // Queues a request on the loop, truncated to its share of kLeasesOfAllRequests.
-void LeaseManager::Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout,
-                         bool forwarded, Done done, std::optional<LeaseClient> client) {
-  KV_CHECK(!ids.empty());
+void LeaseManager::Begin(Query query, absl::Duration timeout, Done done) {
+  KV_CHECK(!query.ids.empty());
   const size_t pending = ++*pending_requests_;
-  ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / pending, 1, ids.size()));
+  query.ids.resize(std::clamp<size_t>(kLeasesOfAllRequests / pending, 1, query.ids.size()));
   Done counted_done = [requests = pending_requests_,
                        done = std::move(done)](LeaseResult answer) mutable {
     --*requests;
     std::move(done)(std::move(answer));
   };
-  Request request{.kind = kind,
-                  .ids = std::move(ids),
-                  .deadline = Now() + timeout,
-                  .forwarded = forwarded,
-                  .completion = Completion<LeaseResult>(std::move(counted_done),
-                                                        {.error = ReplicaError::kStopped}),
-                  .client = std::move(client)};
+  Request request{
+      std::move(query), Now() + timeout,
+      Completion<LeaseResult>(std::move(counted_done), {.error = ReplicaError::kStopped})};
   handle_->Post([this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
@@ -393,8 +387,10 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
   if (alive.empty()) return RetryLater(std::move(request));
   if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), alive);
   LeaseResult answer;
+  const Index as_of = request.as_of.value_or(UINT64_MAX);
   for (size_t i = 0; i < alive.size(); ++i) {
-    answer.seconds.push_back(alive[i] ? lessor_.SecondsLeft(request.ids[i], Now()) : std::nullopt);
+    answer.seconds.push_back(alive[i] ? lessor_.SecondsLeft(request.ids[i], Now(), as_of)
+                                      : std::nullopt);
   }
   request.completion.Answer(std::move(answer));
 }
@@ -488,6 +484,7 @@ void LeaseManager::Forward(Request request) {
                                                    : kvd::internal::LeaseCall::TIME_LEFT);
   call.set_id(request.ids.front());
   call.mutable_more_ids()->Add(request.ids.begin() + 1, request.ids.end());
+  if (request.as_of) call.set_as_of(*request.as_of);
   if (request.client) {
     call.set_user(request.client->principal.user);
     call.set_auth_revision(request.client->principal.revision);

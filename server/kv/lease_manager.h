@@ -92,27 +92,30 @@ class LeaseManager {
   // kNotAccepted if `client` has since lost the permission to renew the first lease.
   void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
              std::optional<LeaseClient> client = {});
-  // Like Renew, but only returns the remaining times.
-  void TimeLeft(std::vector<int64_t> ids, absl::Duration timeout, Done done);
+  // Like Renew, but only returns the remaining times. Because IDs can be reused, a lease that was
+  // granted after the log index `as_of` counts as missing, unless the leader runs kvd 0.3.0.
+  void TimeLeft(std::vector<int64_t> ids, Index as_of, absl::Duration timeout, Done done);
   // Returns the ids of all leases, ordered by their remaining time. Followers don't track
   // deadlines, so they use the time that was left at each lease's last checkpoint.
   void InOrder(absl::AnyInvocable<void(std::vector<int64_t>) &&> done);
 
  private:
   enum class RequestKind : uint8_t { kRenew, kTimeLeft };
-  struct Request {
+  struct Query {
     RequestKind kind = RequestKind::kRenew;
     std::vector<int64_t> ids;
+    bool forwarded = false;  // Another member sent the request, so it is never forwarded again.
+    std::optional<LeaseClient> client = {};  // See Renew.
+    std::optional<Index> as_of = {};         // See TimeLeft.
+  };
+  struct Request : Query {
     absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
-    bool forwarded = false;   // Another member sent the request, so it is never forwarded again.
     Completion<LeaseResult> completion;
-    std::optional<LeaseClient> client;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
 #define KV_LEASE_LOOP ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_)
-  void Begin(RequestKind kind, std::vector<int64_t> ids, absl::Duration timeout, bool forwarded,
-             Done done, std::optional<LeaseClient> client = {});
+  void Begin(Query query, absl::Duration timeout, Done done);
   void Handle(Request request) KV_LEASE_LOOP;
   void RetryLater(Request request) KV_LEASE_LOOP;
   void Forward(Request request) KV_LEASE_LOOP;

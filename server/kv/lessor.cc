@@ -109,9 +109,9 @@ void Lessor::Cleared(const Lease& lease, uint64_t after) {
   at->second.checkpoints_cleared = std::max(at->second.checkpoints_cleared, after);
 }
 
-std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now) const {
+std::optional<int64_t> Lessor::SecondsLeft(int64_t id, absl::Duration now, uint64_t as_of) const {
   const auto at = leases_.find(id);
-  if (at == leases_.end()) return std::nullopt;
+  if (at == leases_.end() || IsGrantedAfter(at->second.lease, as_of)) return std::nullopt;
   if (IsOpenTtlLease(at->second.lease)) return at->second.lease.ttl;
   if (at->second.expiring || at->second.deadline <= now) return std::nullopt;
   return absl::ToInt64Seconds(WithoutDriftMargin(at->second.deadline - now));

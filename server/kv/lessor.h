@@ -64,8 +64,10 @@ class Lessor {
   // Call this with a Renewal's `clears` and `after` once `clears` is committed. It must follow all
   // earlier checkpoints of the lease in the log.
   void Cleared(const Lease& lease, uint64_t after);
-  // Returns a lower bound on the seconds left, or nullopt if the lease is missing or expired.
-  std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now) const;
+  // Returns a lower bound on the seconds left, or nullopt if the lease is missing, has expired, or
+  // was granted after the log index `as_of`.
+  std::optional<int64_t> SecondsLeft(int64_t id, absl::Duration now,
+                                     uint64_t as_of = UINT64_MAX) const;
   // Returns the lease IDs ordered by remaining time. Includes overdue leases, but omits partly
   // deleted ones (Lease::ended).
   std::vector<int64_t> InOrder() const;

@@ -60,6 +60,10 @@ bool IsTtlLease(const Lease& lease) {
 
 bool IsOpenTtlLease(const Lease& lease) { return lease.remaining == 0 && IsTtlLease(lease); }
 
+bool IsGrantedAfter(const Lease& lease, uint64_t index) {
+  return lease.granted > index && !IsTtlLease(lease);
+}
+
 absl::Status ReservedLeaseIdError() {
   return InvalidArgument(
       "lease IDs that start with {:x} are reserved for keys with a TTL; choose another ID",

@@ -52,6 +52,10 @@ bool IsTtlLease(const Lease& lease);
 // Whether this is a TTL lease that new puts still attach keys to. Lease::remaining is 0 while the
 // lease is open, and closing the lease sets it to the full TTL.
 bool IsOpenTtlLease(const Lease& lease);
+// Whether the lease was granted after the log index `index`. If a lease with the same ID existed at
+// that index, it has since ended. Always false for a TTL lease, because closing one changes its
+// Lease::granted.
+bool IsGrantedAfter(const Lease& lease, uint64_t index);
 
 absl::Status ReservedLeaseIdError();
 absl::Status TtlLeaseRevokeError();

@@ -4,6 +4,8 @@
 
 #include "proto/etcd/lock.pb.h"
 #include "proto/etcd/rpc.pb.h"
+#include "proto/kvd/v1/browse.pb.h"
+#include "proto/kvd/v1/kv.pb.h"
 #include "tests/sim/story.h"
 
 namespace kv::sim {
@@ -175,6 +177,93 @@ TEST_CASE_METHOD(LockStory, "a leader never reports a grant that it has not appl
   const auto lives = AskRenewal(Follower(), lease);
   RunFor(200 * kMillisecond);
   CHECK(*lives == true);
+}
+
+// Lease 7 is replaced again and again, each time with a TTL that is 1000 s longer. Every lease has
+// the key "door/7", which looks like a lock, and a key that is named after its TTL.
+struct ReusedIdStory : LockStory {
+  // Sends many requests meanwhile, and returns the responses. NOT_FOUND is the only error allowed.
+  template <typename Response, typename Query>
+  std::vector<Response> AskOften(std::string_view path, const Query& query) {
+    Host& leader = Leader();
+    Host& asked = GENERATE(false, true) ? leader : Follower();
+    // The member can be behind the leader's answer, or ahead of it if its read threads are slow.
+    if (GENERATE(false, true)) asked.process->runtime->delay(LoopKind::kWork).spread = kMillisecond;
+    std::vector<absl::StatusOr<Response>> results;
+    size_t sent = 0;
+    for (int64_t ttl = 1000; ttl <= 100'000; ttl += 1000) {
+      Ask(leader, {.kind = Kind::kRevoke, .lease = 7});
+      Ask(leader, {.kind = Kind::kGrant, .lease = 7, .ttl = ttl});
+      Ask(leader, {.kind = Kind::kPut, .key = "door/7", .lease = 7});
+      Ask(leader, {.kind = Kind::kPut, .key = std::to_string(ttl), .lease = 7});
+      for (int i = 0; i < 20; ++i, ++sent) {
+        asked.port().Ask<Response>(path, AsRoot(), query,
+                                   [&results](const auto& result) { results.push_back(result); });
+        RunFor(kMillisecond);
+      }
+    }
+    cluster().Await("all responses", [&] { return results.size() == sent; }, 30 * kSecond);
+    std::vector<Response> responses;
+    for (const auto& result : results) {
+      if (absl::IsNotFound(result.status())) continue;
+      REQUIRE(result.ok());
+      responses.push_back(*result);
+    }
+    return responses;
+  }
+
+  void CheckSameLease(int64_t ttl, int64_t seconds_left,
+                      const google::protobuf::RepeatedPtrField<std::string>& keys) {
+    CHECK(seconds_left <= ttl);
+    CHECK(seconds_left > ttl - 100);
+    for (const std::string& key : keys) {
+      if (key != "door/7") CHECK(key == std::to_string(ttl));
+    }
+    ++checked;
+  }
+
+  int checked = 0;
+};
+
+TEST_CASE_METHOD(ReusedIdStory, "a reused lease ID doesn't confuse TimeToLive") {
+  etcdserverpb::LeaseTimeToLiveRequest query;
+  query.set_id(7);
+  query.set_keys(true);
+  for (const auto& lease : AskOften<etcdserverpb::LeaseTimeToLiveResponse>(
+           "/etcdserverpb.Lease/LeaseTimeToLive", query)) {
+    if (lease.ttl() != -1) CheckSameLease(lease.grantedttl(), lease.ttl(), lease.keys());
+  }
+  CHECK(checked > 1000);
+}
+
+TEST_CASE_METHOD(ReusedIdStory, "a reused lease ID doesn't confuse the console's lease list") {
+  for (const auto& page :
+       AskOften<kvd::v1::LeasesResponse>("/kvd.v1.Browse/Leases", kvd::v1::LeasesRequest())) {
+    for (const auto& lease : page.leases()) {
+      if (!lease.has_seconds_left()) continue;
+      CheckSameLease(lease.ttl_seconds(), lease.seconds_left(), lease.keys());
+    }
+  }
+  CHECK(checked > 1000);
+}
+
+TEST_CASE_METHOD(ReusedIdStory, "a reused lease ID doesn't confuse the console's lock list") {
+  for (const auto& page :
+       AskOften<kvd::v1::LocksResponse>("/kvd.v1.Browse/Locks", kvd::v1::LocksRequest())) {
+    for (const auto& lock : page.locks()) {
+      const kvd::v1::LeaseInfo& lease = lock.candidates(0).lease();
+      if (lease.has_seconds_left()) CheckSameLease(lease.ttl_seconds(), lease.seconds_left(), {});
+    }
+  }
+  CHECK(checked > 1000);
+}
+
+TEST_CASE_METHOD(ReusedIdStory, "a reused lease ID doesn't make GetTtl report a key as expired") {
+  kvd::v1::GetTtlRequest query;
+  query.set_key("door/7");
+  const auto responses = AskOften<kvd::v1::GetTtlResponse>("/kvd.v1.KV/GetTtl", query);
+  for (const auto& response : responses) CHECK(response.ttl_seconds() > 900);
+  CHECK(responses.size() > 1000);
 }
 
 }  // namespace

@@ -168,7 +168,7 @@ class Browser {
     // Report the lease's owner only for the current version, because an old version's lease might
     // have expired and another user might have reused its ID.
     if (view.revision() == view_.revision() && response.delete_revision() == 0)
-      response.set_lease_owner(Describe(record->lease).owner());
+      response.set_lease_owner(LeaseOf(*record).owner);
     response.set_format(decoded.format);
     response.set_decoded(std::move(decoded.text));
     return response;
@@ -354,11 +354,11 @@ class Browser {
   }
 
   absl::Status AddIfVisible(const Lease& lease, LeasesResponse& response) const {
-    if (lease.ended()) return absl::OkStatus();
+    if (lease.ended() || IsNewerThanView(lease)) return absl::OkStatus();
     const bool own = permissions_.unlimited() || lease.owner == principal_.user;
     if (!own && !permissions_.CheckLease(Permissions::Access::kRead, lease.id).ok())
       return absl::OkStatus();
-    LeaseInfo info = Describe(lease.id);
+    LeaseInfo info = Describe(lease);
     const auto add = [&info](std::string_view key) {
       info.set_key_count(info.key_count() + 1);
       if (info.keys_size() < kShownKeysMax)
@@ -393,17 +393,27 @@ class Browser {
       candidate.set_key(key.substr(0, kShownBytesMax));
       candidate.set_value(record->value.substr(0, kShownBytesMax));
       candidate.set_create_revision(created);
-      *candidate.mutable_lease() = Describe(record->lease);
+      *candidate.mutable_lease() = Describe(LeaseOf(*record));
     }
     return iterator.status();
   }
 
-  LeaseInfo Describe(int64_t lease) const {
+  // If so, any keys that the view has for the lease's ID belong to an earlier lease.
+  bool IsNewerThanView(const Lease& lease) const {
+    return IsGrantedAfter(lease, view_.applied_state().applied.index);
+  }
+
+  // Returns a lease with only its ID if it has ended since the view was taken.
+  Lease LeaseOf(const KeyRecord& record) const {
+    const std::optional<Lease> lease = store_.mvcc()->FindLease(record.lease);
+    return lease && !IsNewerThanView(*lease) ? *lease : Lease{.id = record.lease};
+  }
+
+  static LeaseInfo Describe(const Lease& lease) {
     LeaseInfo info;
-    info.set_id(lease);
-    const Lease found = store_.mvcc()->FindLease(lease).value_or(Lease());
-    info.set_ttl_seconds(found.ttl);
-    info.set_owner(found.owner);
+    info.set_id(lease.id);
+    info.set_ttl_seconds(lease.ttl);
+    info.set_owner(lease.owner);
     return info;
   }
 
@@ -439,6 +449,7 @@ Task<Response> BrowseService::Read(const Call& call, Request request) {
 // Like Read, but then asks the leader for each lease's remaining TTL, in several calls if needed.
 template <typename Request, typename Response>
 Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
+  const Index as_of = parts_.store.applied().index;
   absl::StatusOr<Response> response = co_await Read<Request, Response>(call, std::move(request));
   if (!response.ok()) co_return response;
   const HeldMemory held(call.memory, response->SpaceUsedLong());
@@ -449,8 +460,9 @@ Task<Response> BrowseService::ReadWithTtls(const Call& call, Request request) {
     if (timeout <= absl::ZeroDuration()) break;
     std::vector<int64_t> ids;
     for (size_t i = filled; i < leases.size(); ++i) ids.push_back(leases[i]->id());
-    const LeaseResult remaining = co_await Await<LeaseResult>(
-        [&](auto done) { parts_.leases.TimeLeft(std::move(ids), timeout, std::move(done)); });
+    const LeaseResult remaining = co_await Await<LeaseResult>([&](auto done) {
+      parts_.leases.TimeLeft(std::move(ids), as_of, timeout, std::move(done));
+    });
     for (const auto& seconds : remaining.seconds) {
       LeaseInfo* lease = leases[filled++];
       if (seconds) lease->set_seconds_left(*seconds);

@@ -329,6 +329,7 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
   range.set_sort_target(RangeRequest::VALUE);
   v1::GetTtlResponse response;
   etcdserverpb::LeaseTimeToLiveRequest query;
+  Revision created = 0;  // The key's create_revision in the last iteration.
   // Read the key, then ask for the TTL of its lease. If the lease has ended in between, the key
   // might have been deleted or overwritten, so start over.
   while (true) {
@@ -338,8 +339,11 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
     if (read->kvs().empty()) co_return KeyNotFoundAt(read->header().revision());
     const int64_t lease = read->kvs(0).lease();
     if (lease == 0) co_return response;
-    // The key still has the lease that the last iteration found expired, so it is about to go.
+    const Revision created_before = std::exchange(created, read->kvs(0).create_revision());
     if (lease == query.id()) {
+      // The key was deleted during the call and created again, with a lease that reuses the ID.
+      if (created != created_before) co_return KeyNotFoundAt(created - 1);
+      // The key still has the lease that the last iteration found expired, so it is about to go.
       response.set_ttl_seconds(0);
       co_return response;
     }

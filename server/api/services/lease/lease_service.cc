@@ -253,11 +253,11 @@ class KeepAliveStream final : public WaitingCall,
 };
 
 // Appends the keys of a lease to an encoded LeaseTimeToLiveResponse. Runs on the ReadScheduler.
-absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, int64_t lease,
-                               const ShouldContinue& should_continue, std::string& response) {
+absl::Status AppendKeysOfLease(const LeaseService::Parts& parts, const Call& call, const View& view,
+                               int64_t lease, const ShouldContinue& should_continue,
+                               std::string& response) {
   constexpr size_t kStepBytes = size_t{64} << 10;
   const size_t bytes_max = parts.options.range_bytes_max;
-  const View view = parts.store.Latest();
   // Get the permissions after the view, so that keys written after a revocation stay hidden.
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   size_t counted = 0;
@@ -279,9 +279,10 @@ struct ReadWithTimeLeft {
   std::optional<LeaseResult> time_left;  // If set, it is a recent answer from the leader.
 };
 
-// Waits until this member is up to date. Meanwhile it asks the leader for the lease's remaining
-// time, which saves a round trip unless either of the two is slow.
-void ReadAndAskTimeLeft(const LeaseService::Parts& parts, int64_t id, absl::Duration timeout,
+// Waits until this member is up to date. Meanwhile it asks the leader for the remaining time of
+// `lease`, if any, which saves a round trip unless either of the two is slow.
+void ReadAndAskTimeLeft(const LeaseService::Parts& parts, const std::optional<Lease>& lease,
+                        absl::Duration timeout,
                         absl::AnyInvocable<void(ReadWithTimeLeft) &&> done) {
   static constexpr absl::Duration kAnswerAgeMax = absl::Milliseconds(500);
   struct Join {
@@ -300,12 +301,13 @@ void ReadAndAskTimeLeft(const LeaseService::Parts& parts, int64_t id, absl::Dura
   join->runtime = &parts.runtime;
   join->began = parts.runtime.Uptime();
   join->done = std::move(done);
-  if (parts.replica.leader() != 0) {
+  if (lease && parts.replica.leader() != 0) {
     ++join->awaited;
-    parts.leases.TimeLeft({id}, std::min(timeout, kAnswerAgeMax), [join](LeaseResult time_left) {
+    const auto keep = [join](LeaseResult time_left) {
       if (time_left.error == ReplicaError::kNone) join->results.time_left = std::move(time_left);
       join->Arrive();
-    });
+    };
+    parts.leases.TimeLeft({lease->id}, lease->granted, std::min(timeout, kAnswerAgeMax), keep);
   }
   parts.replica.Read(timeout, [join](ReadResult read) {
     join->results.read = read;
@@ -458,21 +460,24 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   const absl::Duration timeout = parts_.context.TimeoutFor(call);
   const std::optional<Lease> before = parts_.store.mvcc()->FindLease(id);
   ReadWithTimeLeft results = co_await Await<ReadWithTimeLeft>(
-      [&](auto done) { ReadAndAskTimeLeft(parts_, id, timeout, std::move(done)); });
+      [&](auto done) { ReadAndAskTimeLeft(parts_, before, timeout, std::move(done)); });
   if (call.phases != nullptr) call.phases->Add(results.read.phases);
   CO_RETURN_IF_ERROR(ToStatus(results.read.error));
   CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckAuthenticated());
   std::optional<int64_t> seconds;  // Empty for an unknown lease.
+  // The response describes this lease. If another one takes over its ID during the call, the lease
+  // has ended, and the response says so.
   const std::optional<Lease> applied = parts_.store.mvcc()->FindLease(id);
   if (applied && IsOpenTtlLease(*applied)) {
     // The lease is shared by keys with a TTL (kv/ttl_leases.h), and its countdown hasn't started.
     // Ignore the leader, which may not have applied the put that created the lease yet.
     seconds = applied->ttl;
-  } else {
+  } else if (applied) {
     // If the lease has changed, the leader may have answered for its earlier state.
     if (!results.time_left || applied != before) {
-      results.time_left = co_await Await<LeaseResult>(
-          [&](auto done) { parts_.leases.TimeLeft({id}, timeout, std::move(done)); });
+      results.time_left = co_await Await<LeaseResult>([&](auto done) {
+        parts_.leases.TimeLeft({id}, applied->granted, timeout, std::move(done));
+      });
     }
     CO_RETURN_IF_ERROR(ToStatus(results.time_left->error));
     seconds = results.time_left->seconds.front();
@@ -481,16 +486,19 @@ Task<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> LeaseService::TimeToLive(
   if (!request.keys() || !seconds) read_request.kind = ReadScheduler::Kind::kPoint;
   const auto describe = [&](const ShouldContinue& should_continue)
       -> absl::StatusOr<Encoded<etcdserverpb::LeaseTimeToLiveResponse>> {
+    // Take the view first. If the lease still exists afterward, the view has its keys.
+    const View view = parts_.store.Latest();
+    std::optional<Lease> lease = seconds ? parts_.store.mvcc()->FindLease(id) : std::nullopt;
+    if (lease && IsGrantedAfter(*lease, applied->granted)) lease.reset();
     etcdserverpb::LeaseTimeToLiveResponse response;
-    response.mutable_header()->set_revision(parts_.store.applied_state().revision);
+    response.mutable_header()->set_revision(view.revision());
     response.set_id(id);
-    const std::optional<Lease> lease = seconds ? parts_.store.mvcc()->FindLease(id) : std::nullopt;
     response.set_ttl(lease ? *seconds : -1);
     if (lease) response.set_grantedttl(lease->ttl);
     auto encoded =
         EncodeResponse<etcdserverpb::LeaseTimeToLiveResponse>(parts_.context, std::move(response));
     if (!lease || !request.keys()) return encoded;
-    RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, id, should_continue, encoded->bytes));
+    RETURN_IF_ERROR(AppendKeysOfLease(parts_, call, view, id, should_continue, encoded->bytes));
     return encoded;
   };
   co_return co_await RunRead(parts_.reads, read_request, describe);

@@ -245,14 +245,13 @@ recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 # -- With mode `soft`, the scheduler prefers to put members on different nodes, but doesn't guarantee it. With
 # `hard`, they never share a node, and a pod that can't get a node of its own stays Pending. Spreading across
-# zones is always soft (best effort).
+# zones is always soft (best effort). Setting `topologySpreadConstraints` turns off `spread`, even in mode `hard`.
 spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
 
 # -- The pods' `topologySpreadConstraints`. If set, `spread` is ignored.
 topologySpreadConstraints: []
 
-# -- The pods' `affinity`. If you set required or preferred `podAntiAffinity` rules here, they replace the rule of
-# the same kind that `spread` adds.
+# -- The pods' `affinity`. `spread` adds its own rule to any `podAntiAffinity` rules that you set here.
 affinity: {}
 
 # -- The pods' `nodeSelector`.

@@ -133,7 +133,7 @@ job="{{ $namespace }}/{{ $name }}", namespace="{{ $namespace }}"
 
 {{/* The pods' affinity and topologySpreadConstraints. */}}
 {{- define "kvd.spread" -}}
-{{- $affinity := .Values.affinity -}}
+{{- $affinity := deepCopy (default dict .Values.affinity) -}}
 {{- $constraints := .Values.topologySpreadConstraints -}}
 {{- if not $constraints -}}
   {{- $members := dict "matchLabels" (include "kvd.selector" . | fromYaml) -}}
@@ -142,9 +142,12 @@ job="{{ $namespace }}/{{ $name }}", namespace="{{ $namespace }}"
   {{- end -}}
   {{- /* The scheduler ignores both constraints on a node without a zone, so add an anti-affinity as well. */ -}}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $members -}}
-  {{- $hard := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) -}}
-  {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) -}}
-  {{- $affinity = merge (deepCopy $affinity) (dict "podAntiAffinity" (ternary $hard $soft (eq .Values.spread.mode "hard"))) -}}
+  {{- $hard := eq .Values.spread.mode "hard" -}}
+  {{- $field := printf "%sDuringSchedulingIgnoredDuringExecution" (ternary "required" "preferred" $hard) -}}
+  {{- $rule := ternary $term (dict "weight" 100 "podAffinityTerm" $term) $hard -}}
+  {{- $rules := default dict $affinity.podAntiAffinity -}}
+  {{- $_ := set $rules $field (append (default list (get $rules $field)) $rule) -}}
+  {{- $_ = set $affinity "podAntiAffinity" $rules -}}
 {{- end -}}
 {{- toYaml (dict "affinity" $affinity "topologySpreadConstraints" $constraints) -}}
 {{- end -}}

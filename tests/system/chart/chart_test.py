@@ -168,6 +168,18 @@ def test_scaling_does_not_restart_pods():
         assert pod_of(render({"replicaCount": count})) == pod_of(render())
 
 
+@pytest.mark.parametrize(("mode", "kind"), [("hard", "required"), ("soft", "preferred")])
+def test_an_extra_anti_affinity_rule_keeps_the_members_spread(mode, kind):
+    def rules(**values):
+        affinity = pod_of(render({"spread": {"mode": mode}, **values}))["spec"]["affinity"]
+        return affinity["podAntiAffinity"][field]
+
+    field = f"{kind}DuringSchedulingIgnoredDuringExecution"
+    term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "postgres"}}}
+    extra = term if mode == "hard" else {"weight": 1, "podAffinityTerm": term}
+    assert rules(affinity={"podAntiAffinity": {field: [extra]}}) == [extra, *rules()]
+
+
 def test_the_grace_period_covers_the_shutdown():
     for config, seconds in (
         ({}, 180),

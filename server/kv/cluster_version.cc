@@ -4,7 +4,7 @@
 
 namespace kv {
 
-constexpr uint32_t kNewestOfRelease = 4;
+constexpr uint32_t kNewestOfRelease = 5;
 [[maybe_unused]] constexpr uint32_t kOldestOfRelease = 3;
 
 // server/CMakeLists.txt defines these macros to imitate later releases for the upgrade tests.

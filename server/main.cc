@@ -145,7 +145,10 @@ std::vector<std::string> Resolve(const std::string& host) {
   if (getaddrinfo(host.c_str(), nullptr, nullptr, &found) != 0) return {};
   std::vector<std::string> addresses;
   for (const addrinfo* address = found; address != nullptr; address = address->ai_next) {
-    addresses.emplace_back(reinterpret_cast<const char*>(address->ai_addr), address->ai_addrlen);
+    std::array<char, NI_MAXHOST> text{};
+    getnameinfo(address->ai_addr, address->ai_addrlen, text.data(), text.size(), nullptr, 0,
+                NI_NUMERICHOST);
+    addresses.emplace_back(text.data());
   }
   freeaddrinfo(found);
   return addresses;
@@ -243,7 +246,8 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
 
 int ReportConfigError(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
-  return kv::IsTransientDiskError(status) ? 1 : 2;  // An init system should retry after EIO.
+  // An init system should retry after EIO or a DNS failure.
+  return kv::IsTransientDiskError(status) || absl::IsUnavailable(status) ? 1 : 2;
 }
 
 // Prints the startup plan. Returns 0 if kvd would start, 1 if it would wait, and otherwise the exit

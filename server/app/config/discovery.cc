@@ -16,9 +16,7 @@
 namespace kv {
 namespace {
 
-constexpr uint16_t kClientPort = 2379;
 constexpr uint16_t kPeerPort = 2380;
-constexpr char kAllAddresses[] = "0.0.0.0";
 constexpr char kNamespaceFile[] = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
 constexpr std::string_view kDiscoveryGroup = "Discovery";
@@ -200,14 +198,6 @@ std::string UnlistedHost(const ConfigSources& sources, const Config& config) {
   return ip.empty() || has_certificate ? sources.host_name : ip;
 }
 
-// Sets the defaults of --listen-client-urls and --listen-peer-urls.
-void ListenOn(const std::string& client_host, Url peer, Config& config) {
-  if (config.listen_client_urls.empty()) {
-    config.listen_client_urls = {{client_host, kClientPort, DefaultScheme(config.client_tls)}};
-  }
-  if (config.listen_peer_urls.empty()) config.listen_peer_urls = {std::move(peer)};
-}
-
 // Defaults --advertise-client-urls to the listen URLs, with `host` in place of wildcard addresses.
 void AdvertiseClientsAt(const std::string& host, Config& config) {
   if (!config.advertise_client_urls.empty()) return;
@@ -220,9 +210,7 @@ void AdvertiseClientsAt(const std::string& host, Config& config) {
 // Derives this member's name and URLs from its --join entry (`slot`), or from this machine's
 // address if it is not listed.
 absl::Status FillJoin(const ConfigSources& sources, Config& config) {
-  const bool all_local = std::ranges::all_of(config.discovery.join, [](const ListedMember& listed) {
-    return listed.peer_urls.front().IsLocal();
-  });
+  const bool all_local = ListsOnlyLoopback(config.discovery);
   const ListedMember* slot = OwnJoinEntry(sources, config);
   if (slot == nullptr && config.name.empty() && config.initial_advertise_peer_urls.empty()) {
     ASSIGN_OR_RETURN(slot, SlotAtOwnAddress(sources, config));
@@ -257,14 +245,8 @@ absl::Status FillJoin(const ConfigSources& sources, Config& config) {
     const Url& own = config.initial_advertise_peer_urls.front();
     if (config.name.empty()) config.name = own.port == kPeerPort ? own.host : own.HostPort();
   }
-  const Url& own = config.initial_advertise_peer_urls.front();
-  // If all members are on loopback, listen only there, so that the cluster is not exposed.
-  const bool local = all_local && own.IsLocal();
-  const bool local_clients =
-      local && std::ranges::all_of(config.advertise_client_urls, &Url::IsLocal);
-  ListenOn(local_clients ? own.host : kAllAddresses,
-           local ? own : Url{kAllAddresses, own.port, own.scheme}, config);
-  AdvertiseClientsAt(own.host, config);
+  RETURN_IF_ERROR(FillJoinListenUrls(sources, config));
+  AdvertiseClientsAt(config.initial_advertise_peer_urls.front().host, config);
   return absl::OkStatus();
 }
 
@@ -289,7 +271,13 @@ absl::Status FillStatefulSet(const ConfigSources& sources, Config& config) {
     RETURN_IF_ERROR(ReadKubernetesName(Trim(*text), discovery.kubernetes_namespace));
   }
   if (discovery.peer_service.empty()) discovery.peer_service = discovery.statefulset + "-peer";
-  ListenOn(kAllAddresses, {kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}, config);
+  if (config.listen_client_urls.empty()) {
+    config.listen_client_urls = {
+        {kAllAddresses, kDefaultClientPort, DefaultScheme(config.client_tls)}};
+  }
+  if (config.listen_peer_urls.empty()) {
+    config.listen_peer_urls = {{kAllAddresses, kPeerPort, DefaultScheme(config.peer_tls)}};
+  }
   const std::string host = PodHost(discovery, config.name);
   if (config.initial_advertise_peer_urls.empty()) {
     const Url& listens = config.listen_peer_urls.front();
@@ -387,6 +375,12 @@ Flags DiscoveryFlags(Config& config) {
        "how long the platform waits after SIGTERM before it sends SIGKILL; 0s means no limit", "0s",
        kStopping},
   };
+}
+
+bool ListsOnlyLoopback(const DiscoveryConfig& discovery) {
+  return std::ranges::all_of(discovery.join, [](const ListedMember& listed) {
+    return listed.peer_urls.front().IsLocal();
+  });
 }
 
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config) {

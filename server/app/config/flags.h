@@ -111,6 +111,9 @@ inline bool NamesFile(const Flag& flag) {
 
 using Flags = std::vector<Flag>;
 
+inline constexpr uint16_t kDefaultClientPort = 2379;
+inline constexpr char kAllAddresses[] = "0.0.0.0";
+
 // Returns the flags that kvd uses, then those that only etcd has, and then the removed ones. They
 // write into `config`, which must outlive them.
 Flags MakeFlags(Config& config);
@@ -141,6 +144,12 @@ absl::Status CheckSecurity(Config& config);
 // unset. `config.name` must be empty unless the user set it. If discovery is off, this only rejects
 // settings that require discovery.
 absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
+// Whether every entry of --join is written as a loopback address.
+bool ListsOnlyLoopback(const DiscoveryConfig& discovery);
+// Fills the listen URLs that the user left unset, once this member's peer URL is known. Without TLS
+// or a peer secret, the member listens only on its own address and loopback. Returns UNAVAILABLE if
+// its host name doesn't resolve, which may be temporary.
+absl::Status FillJoinListenUrls(const ConfigSources& sources, Config& config);
 // Fills `config.node` and `config.stop` from `config.discovery`.
 void DeriveDiscovery(Config& config);
 

@@ -43,9 +43,11 @@ absl::StatusOr<CommandLine> Load(std::vector<std::string> arguments, Environment
   };
   sources.exists = [files](const std::string& path) { return files.contains(path); };
   sources.resolve = [](const std::string& host) -> std::vector<std::string> {
-    return {host == "localhost" ? "127.0.0.1" : host == "host2" ? "10.0.0.2" : host};
+    return {host == "localhost" ? "127.0.0.1" : host.starts_with("host2") ? "10.0.0.2" : host};
   };
-  sources.is_own_address = [](const std::string& ip) { return ip == "10.7.0.2"; };
+  sources.is_own_address = [](const std::string& ip) {
+    return ip == "10.7.0.2" || ip == "10.0.0.2";
+  };
   sources.source_address = [](const std::string& ip) {
     return ip.starts_with("10.7.") ? "10.7.0.2" : "";
   };
@@ -368,8 +370,12 @@ TEST_CASE("valid settings") {
       {{"--join=host1,host2,host3"}, {}, "", "name", "host2"},
       {{"--join=host1,host2,host3"}, {}, "", "data-dir", "host2.kvd"},
       {{"--join=host1,host2,host3"}, {}, "", "advertise-peer", "http://host2:2380"},
-      {{"--join=host1,host2:9,host3"}, {}, "", "peer", "http://0.0.0.0:9"},
-      {{"--join=host1,host2,host3"}, {}, "", "client", "http://0.0.0.0:2379"},
+      {{"--join=host1,host2:9,host3"}, {}, "", "peer", "http://10.0.0.2:9,http://localhost:9"},
+      {{"--join=host1,host2,host3"},
+       {},
+       "",
+       "client",
+       "http://10.0.0.2:2379,http://localhost:2379"},
       {{"--join=host1,host2,host3"}, {}, "", "advertise-client", "http://host2:2379"},
       {{"--join=host1,host2,host3"}, {}, "", "cluster", ""},
       {{"--join=host1,host2.example.org"}, {}, "", "name", "host2.example.org"},
@@ -386,8 +392,12 @@ TEST_CASE("valid settings") {
        "",
        "join",
        "127.0.0.1:1=http://127.0.0.1:1 127.0.0.1:2=http://127.0.0.1:2"},
-      {{"--join=a=h:1,b=h:2", "--name=b"}, {}, "", "advertise-peer", "http://h:2"},
-      {{"--join=a=h:1,b=h:2", "--initial-advertise-peer-urls=http://h:2"}, {}, "", "name", "b"},
+      {{"--join=a=host2:1,b=host2:2", "--name=b"}, {}, "", "advertise-peer", "http://host2:2"},
+      {{"--join=a=host2:1,b=host2:2", "--initial-advertise-peer-urls=http://host2:2"},
+       {},
+       "",
+       "name",
+       "b"},
       // Discovery by a StatefulSet.
       {{"--kubernetes-statefulset=kvd", "--name=kvd-2"},
        {},
@@ -1238,9 +1248,34 @@ TEST_CASE("--join with only loopback addresses listens on loopback") {
        {},
        "",
        "client",
-       "http://0.0.0.0:2379"},
-      {{join + ",127.example", "--name=a"}, {}, "", "peer", "http://0.0.0.0:2380"},
+       "http://127.0.0.2:2379,http://10.0.0.2:2379,http://localhost:2379"},
   });
+  CHECK(Error(Load({join + ",127.example", "--name=a"})).find("loopback") != std::string::npos);
+  CHECK(Error(Load({join, "--name=a", "--advertise-client-urls=http://nat:2379"}))
+            .find("--listen-client-urls") != std::string::npos);
+}
+
+TEST_CASE("--join listens on all interfaces only with TLS, a peer secret or the listen flags") {
+  const std::string join = "--join=a=nat,b=host3";
+  CheckAccepted({
+      {{join, "--name=a", "--peer-secret-file=s"}, {}, "", "peer", "http://0.0.0.0:2380"},
+      {{join, "--name=a", "--peer-secret-file=s"}, {}, "", "client", "http://0.0.0.0:2379"},
+      {{join, "--name=a", "--listen-client-urls=http://0.0.0.0:1",
+        "--listen-peer-urls=http://0.0.0.0:2380"},
+       {},
+       "",
+       "advertise-client",
+       "http://nat:1"},
+      {{"--join=host2,host3", "--auto-tls"}, {}, "", "client", "https://0.0.0.0:2379"},
+      {{"--join=host2,host3", "--auto-tls"},
+       {},
+       "",
+       "peer",
+       "http://10.0.0.2:2380,http://localhost:2380"},
+  });
+  const std::string error =
+      Error(Load({join, "--name=a", "--listen-peer-urls=http://0.0.0.0:2380"}));
+  CHECK(error.ends_with("if you set --listen-client-urls=http://0.0.0.0:2379"));
 }
 
 TEST_CASE("without --data-dir, a directory of etcd stops the start") {

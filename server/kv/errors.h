@@ -13,6 +13,9 @@ namespace kv {
 
 // Tags the error for a request that exceeds a quota. The tag's subject is the quota's prefix.
 inline constexpr StatusTag kQuotaExceededTag{"kvd/quota-exceeded"};
+// Also tags such an error if it says how much is stored under the prefix. The subject is the flag
+// of `kvctl quota set` for the limit.
+inline constexpr StatusTag kQuotaUsageTag{"kvd/quota-usage"};
 
 // The error for a command whose body does not parse as the protobuf message `type`.
 inline absl::Status MalformedCommandError(std::string_view type) {

@@ -4,10 +4,12 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <string>
 #include <vector>
 
 #include "absl/container/inlined_vector.h"
 #include "server/kv/command.h"
+#include "server/kv/permissions.h"
 #include "server/kv/range.h"
 #include "storage/mvcc/quotas.h"
 
@@ -37,5 +39,10 @@ absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const W
 // Returns RateError if any put is under a rate-limited prefix.
 absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes);
 absl::Status RateError(const Quota& quota);
+
+// Usage reveals how many keys a prefix has, so it takes an observer or permission to read them all.
+bool MaySeeQuotaUsage(const Permissions& permissions, const std::string& prefix);
+// Removes the figures from an error of CheckQuotas, unless MaySeeQuotaUsage. Other errors are kept.
+absl::Status HideQuotaUsage(const Permissions& permissions, absl::Status error);
 
 }  // namespace kv

@@ -23,6 +23,7 @@
 #include "server/kv/errors.h"
 #include "server/kv/kv_backend.h"
 #include "server/kv/kv_store.h"
+#include "server/kv/quota_check.h"
 #include "server/kv/range.h"
 #include "server/kv/ttl_leases.h"
 #include "server/kv/txn.h"
@@ -307,9 +308,11 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
                   Received<Request> request, Done<Encoded<Response>> done, bool ttl_puts = false) {
   const std::shared_ptr<const Quotas> quotas = parts.store.quotas();
   if (quotas != nullptr) {
-    done = [&parts, done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
-      if (!response.ok()) parts.quotas.CountIfRejected(response.status());
-      std::move(done)(std::move(response));
+    done = [&parts, principal = call.principal,
+            done = std::move(done)](absl::StatusOr<Encoded<Response>> response) mutable {
+      if (response.ok()) return std::move(done)(std::move(response));
+      parts.quotas.CountIfRejected(response.status());
+      std::move(done)(HideQuotaUsage(parts.context.PermissionsOf(principal), response.status()));
     };
   }
   // Propose the write at once if it can be admitted without a dry run.

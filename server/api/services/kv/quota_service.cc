@@ -2,8 +2,8 @@
 
 #include <utility>
 
-#include "base/text.h"
 #include "server/api/services/common/responses.h"
+#include "server/kv/quota_check.h"
 #include "server/kv/quota_commands.h"
 
 namespace kv::api {
@@ -31,15 +31,11 @@ Task<kvd::v1::QuotaListResponse> QuotaService::List(const Call& call, kvd::v1::Q
 }
 
 kvd::v1::QuotaListResponse QuotaService::VisibleTo(const Principal& principal) const {
-  using enum Permissions::Access;
   const Permissions permissions = parts_.context.PermissionsOf(principal);
   kvd::v1::QuotaListResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
   for (kvd::v1::QuotaStatus& status : parts_.guard.Describe()) {
-    const std::string& prefix = status.quota().prefix();
-    const std::string end = EndOfPrefix(prefix);
-    if (permissions.MayObserve() || permissions.CheckKeys(kRead, prefix, end).ok() ||
-        permissions.CheckKeys(kWrite, prefix, end).ok()) {
+    if (MaySeeQuotaUsage(permissions, status.quota().prefix())) {
       *response.add_quotas() = std::move(status);
     }
   }

@@ -5,12 +5,15 @@
 #include <functional>
 #include <utility>
 
+#include "absl/strings/str_replace.h"
 #include "absl/time/clock.h"
 #include "base/runtime/completion.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "server/member/cluster/hello.h"
 #include "server/member/cluster/recovery_facts.h"
 #include "storage/disk/disk_watch.h"
+#include "storage/objects/object_store.h"
 
 namespace kv {
 namespace {
@@ -70,11 +73,14 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
   return settings;
 }
 
-void DescribeProcess(const Node* node, const PortSecurity* security,
+void DescribeProcess(Node* node, const PortSecurity* security,
                      const kvd::v1::MemberSettings& settings, kvd::v1::MemberStatus& status) {
   *status.mutable_settings() = settings;
   node->DescribeTasks(status);
-  for (const std::string& warning : security->warnings()) status.add_warnings(warning);
+  status.set_weak_peer_port(security->WhyPeerPortIsWeaker(node->store().users()->enabled));
+  for (const std::string& warning : security->warnings()) {
+    if (warning != status.weak_peer_port()) status.add_warnings(warning);
+  }
   const MembershipStatus membership = node->membership_status();
   for (const std::string& warning : membership.warnings) status.add_warnings(warning);
   *status.mutable_disk_health() = membership.disk;
@@ -105,6 +111,32 @@ std::vector<std::string> WaitReasons(const Node& node) {
     status.waits.push_back(status.disk.damage() + ". " + status.disk.next_step());
   }
   return std::move(status.waits);
+}
+
+std::string ForAnonymousCallers(const Config& config, std::string text) {
+  if (!config.RequiresUsers()) return text;
+  for (const std::string& url : {config.backup.url, config.node.restore.from}) {
+    if (!IsObjectStoreUrl(url)) continue;
+    const std::string location(WithoutTrailingSlashes(url.substr(0, url.find('?'))));
+    text = absl::StrReplaceAll(text, {{url, "BACKUP_URL"}, {location, "BACKUP_URL"}});
+  }
+  return text;
+}
+
+api::AdminHandlers ForAnonymousCallers(const Config& config, api::AdminHandlers handlers) {
+  if (!config.RequiresUsers()) return handlers;
+  handlers.node_status = [&config, read = std::move(handlers.node_status)](
+                             api::Done<kvd::v1::NodeStatusResponse> done) {
+    read([&config,
+          done = std::move(done)](absl::StatusOr<kvd::v1::NodeStatusResponse> status) mutable {
+      if (status.ok()) {
+        status->clear_warnings();
+        for (std::string& wait : *status->mutable_waits()) wait = ForAnonymousCallers(config, wait);
+      }
+      std::move(done)(std::move(status));
+    });
+  };
+  return handlers;
 }
 
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
@@ -138,6 +170,9 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       if (status.ok()) return caller.Answer(kvd::v1::ForgetClusterResponse());
       caller.Answer(status);
     });
+  };
+  handlers.why_joins_bypass_auth = [security] {
+    return security->WhyPeerPortIsWeaker(/*auth_enabled=*/true);
   };
   handlers.describe = std::bind_front(DescribeProcess, node, security, SettingsOf(config));
   return handlers;

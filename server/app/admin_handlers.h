@@ -11,6 +11,12 @@ namespace kv {
 // describes the corruption. Thread-safe.
 std::vector<std::string> WaitReasons(const Node& node);
 
+// A process that isn't serving clients tells anybody what it is waiting for. If its settings
+// require users, these functions hide the backup URL in `text`, and the URL and the warnings in
+// NodeStatus. `config` must outlive the handlers.
+std::string ForAnonymousCallers(const Config& config, std::string text);
+api::AdminHandlers ForAnonymousCallers(const Config& config, api::AdminHandlers handlers);
+
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
 // with an error.
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,

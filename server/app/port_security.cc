@@ -7,6 +7,7 @@
 
 #include "absl/time/clock.h"
 #include "base/status.h"
+#include "server/member/refusal.h"
 #include "storage/disk/disk_watch.h"
 #include "storage/disk/files.h"
 
@@ -93,7 +94,8 @@ absl::Status PortSecurity::LoadFiles() {
 }
 
 absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
-  RETURN_IF_ERROR(LoadTlsRequired());
+  ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
+  RETURN_IF_ERROR(LoadTlsRequired(has_data));
   if (peer_ != nullptr) peer_->SetDisk(std::move(disk_uuid));
   for (tls::Credentials* port : Ports()) {
     if (!ReadsDataDirectory(*port)) continue;
@@ -101,9 +103,12 @@ absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
     // Ignore a missing or corrupt file if it will be recreated from a Kubernetes Secret.
     if (!UsesSecretObject(*port)) RETURN_IF_ERROR(loaded);
   }
-  for (const std::string& warning : {DescribeOpenPeerPort(), DescribeSharedCa()}) {
-    if (!warning.empty()) spdlog::warn("{}", warning);
+  InspectPeerPort();
+  // A member with data must start, because rolling out a peer secret takes a running cluster.
+  if (const std::string why = WhyPeerPortIsWeaker(false); !why.empty() && !has_data) {
+    return PermanentStartupError("clients must authenticate, but " + why);
   }
+  for (const std::string& warning : warnings()) spdlog::warn("{}", warning);
   if (platform_.ca_secret != nullptr) ca_.emplace(GeneratedCa::Parts{platform_, *client_, handle_});
   if (platform_.peer_secret != nullptr) loop_->Post([this] { ReadSecret(); });
   loop_->Post([this] { Tick(); });
@@ -112,8 +117,7 @@ absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
 
 // Decides whether the peer port rejects plaintext. A new member does so if it has a peer secret,
 // and an existing member if its data directory has the tls-required file.
-absl::Status PortSecurity::LoadTlsRequired() {
-  ASSIGN_OR_RETURN(const bool has_data, FileExists(WatchedDisk(), Path("member")));
+absl::Status PortSecurity::LoadTlsRequired(bool has_data) {
   if (!has_data) {
     awaits_keys_ = platform_.marker != nullptr;
     return WriteTlsRequired(config_.HasPeerSecret());
@@ -165,9 +169,7 @@ void PortSecurity::OnMember(Network* network, Replica* replica, const KvStateMac
 void PortSecurity::Tick() {
   if (enforcer_) enforcer_->Tick();
   if (ca_) ca_->Tick();
-  std::vector<std::string> warnings = {DescribeOpenPeerPort(), DescribeSharedCa(), secret_failure_,
-                                       ca_ ? ca_->warning() : ""};
-  std::erase(warnings, "");
+  std::vector<std::string> warnings = {secret_failure_, ca_ ? ca_->warning() : ""};
   for (tls::Credentials* port : Ports()) {
     port->Reload();
     for (const std::string& warning : port->warnings()) warnings.push_back(warning);
@@ -175,6 +177,7 @@ void PortSecurity::Tick() {
     if (context == nullptr || context->certificate() == nullptr) continue;
     report_expiry_(port->options().port, context->certificates_expire() - absl::Now());
   }
+  InspectPeerPort();
   if (!Ports().empty()) loop_->PostAfter(kFilePollInterval, [this] { Tick(); });
   const MutexLock lock(mutex_);
   warnings_ = std::move(warnings);
@@ -182,7 +185,34 @@ void PortSecurity::Tick() {
 
 std::vector<std::string> PortSecurity::warnings() const {
   const MutexLock lock(mutex_);
-  return warnings_;
+  std::vector<std::string> all = {open_peer_port_, shared_ca_};
+  all.insert(all.end(), warnings_.begin(), warnings_.end());
+  std::erase(all, "");
+  return all;
+}
+
+void PortSecurity::InspectPeerPort() {
+  std::string open_peer_port = DescribeOpenPeerPort();
+  std::string shared_ca = DescribeSharedCa();
+  const MutexLock lock(mutex_);
+  open_peer_port_ = std::move(open_peer_port);
+  shared_ca_ = std::move(shared_ca);
+}
+
+std::string PortSecurity::WhyPeerPortIsWeaker(bool auth_enabled) const {
+  if (!config_.discovery.on() || std::ranges::all_of(config_.listen_peer_urls, &Url::IsLocal)) {
+    return {};
+  }
+  const tls::Settings& clients = config_.client_tls;
+  const bool has_users = auth_enabled || config_.RequiresUsers();
+  const bool rejects_some_certificates =
+      !clients.allowed_common_names.empty() || !clients.allowed_hostnames.empty() ||
+      (!clients.crl_file.empty() && config_.peer_tls.crl_file.empty());
+  const MutexLock lock(mutex_);
+  if (!open_peer_port_.empty() && (has_users || !clients.trusted_ca_file.empty())) {
+    return open_peer_port_;
+  }
+  return has_users || rejects_some_certificates ? shared_ca_ : "";
 }
 
 // Returns a warning if unauthenticated callers can use the peer port.
@@ -198,7 +228,8 @@ std::string PortSecurity::DescribeOpenPeerPort() const {
     if (url.IsLocal() || (url.has_tls() && !config_.peer_tls.trusted_ca_file.empty())) continue;
     return fmt::format(
         "the peer port {} does not authenticate callers: anyone who can reach it can read and "
-        "destroy all data; set --peer-secret-file on all members",
+        "destroy all data; set --peer-secret-file on all members, with a key from \"kvctl "
+        "peer-key\"",
         url.Text());
   }
   return {};
@@ -217,7 +248,7 @@ std::string PortSecurity::DescribeSharedCa() const {
   if (!peer_context || !client_context || !peer_context->MayShareCaWith(*client_context)) return {};
   return "the peer port and the client port may share a CA, in which case anyone with a client "
          "certificate can join the cluster and read all data; set --peer-cert-allowed-cn to the "
-         "members' common names";
+         "members' common names, or use --peer-secret-file instead of peer certificates";
 }
 
 void PortSecurity::ReadSecret() {

@@ -36,6 +36,7 @@ class PortSecurity {
   // Loads the configured certificate, key and secret files. Writes nothing to disk.
   absl::Status LoadFiles();
   // Loads credentials from the locked data directory. Call it before the peer port opens.
+  // Fails if the directory is empty and the peer port is weaker than the client port.
   absl::Status OnDiskLocked(std::string disk_uuid);
   // Starts the TlsEnforcer if there is a peer secret. Call it once the process runs as a member.
   void OnMember(Network* network, Replica* replica, const KvStateMachine* machine);
@@ -45,16 +46,21 @@ class PortSecurity {
   const tls::Credentials* client() const { return client_.get(); }
   const tls::Credentials* peer() const { return peer_.get(); }
   std::vector<std::string> warnings() const;  // Thread-safe.
+  // With discovery, anyone who gets through the peer port can join and receives all data. If that
+  // is easier than getting through the client port, returns the warning that says why, and
+  // otherwise "". `auth_enabled` is the state of the store. Thread-safe.
+  std::string WhyPeerPortIsWeaker(bool auth_enabled) const;
 
  private:
   std::vector<tls::Credentials*> Ports() const;
   bool UsesSecretObject(const tls::Credentials& port) const;
   bool ReadsDataDirectory(const tls::Credentials& port) const;
   std::string Path(std::string_view name) const;
-  absl::Status LoadTlsRequired();
+  absl::Status LoadTlsRequired(bool has_data);
   absl::Status WriteTlsRequired(bool required);
   void RequireTls();
   void Tick();
+  void InspectPeerPort();
   std::string DescribeOpenPeerPort() const;
   std::string DescribeSharedCa() const;
 
@@ -82,6 +88,9 @@ class PortSecurity {
 
   mutable Mutex mutex_;
   std::vector<std::string> warnings_ ABSL_GUARDED_BY(mutex_);
+  // The last results of DescribeOpenPeerPort and DescribeSharedCa.
+  std::string open_peer_port_ ABSL_GUARDED_BY(mutex_);
+  std::string shared_ca_ ABSL_GUARDED_BY(mutex_);
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
 };

@@ -366,7 +366,8 @@ absl::Status Server::Start() {
 
 // Describes what the member is waiting for, such as the other initial members or an operator.
 std::string Server::Waits() const {
-  return fmt::format("{}", fmt::join(node_.membership_status().waits, "; "));
+  return ForAnonymousCallers(config_,
+                             fmt::format("{}", fmt::join(node_.membership_status().waits, "; ")));
 }
 
 // Gets the cluster's status as JSON for the web console.
@@ -374,8 +375,9 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
   // If the member is not serving, answer on this thread, because a shutdown may be blocking
   // `loop_`.
   if (!serving_) {
+    const std::string reasons = fmt::format("{}", fmt::join(WaitReasons(node_), "; "));
     return std::move(done)(
-        api::ToJson(api::DiagnoseWaiting(fmt::format("{}", fmt::join(WaitReasons(node_), "; ")))));
+        api::ToJson(api::DiagnoseWaiting(ForAnonymousCallers(config_, reasons))));
   }
   loop_->Post([this, done = std::move(done)]() mutable {
     if (!serving_) return ReadClusterJson(std::move(done));
@@ -388,8 +390,8 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
 void Server::OpenWaitingPort() {
   if (phase_ == Phase::kShuttingDown || serving_ || waiting_port_) return;
   waiting_port_ = std::make_unique<api::WaitingPort>(
-      &runtime_, &metrics_, MakeHandlers(), [this] { return Waits(); }, config_.services.auth,
-      config_.services.audit);
+      &runtime_, &metrics_, ForAnonymousCallers(config_, MakeHandlers()),
+      [this] { return Waits(); }, config_.services.auth, config_.services.audit);
   const absl::Status status = waiting_port_->Start(options_.http);
   if (!status.ok()) {
     spdlog::warn("cannot answer status requests during startup: {}", Message(status));

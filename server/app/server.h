@@ -75,6 +75,9 @@ class Server final : private ProcessHooks {
   void Removed(std::string_view message) override;
   void Restart(std::string_view message) override;
   absl::Status OnDiskLocked() override;
+  std::string WhyPeerPortIsWeaker(bool auth_enabled) const override {
+    return security_.WhyPeerPortIsWeaker(auth_enabled);
+  }
   void OnSuperseded() override;
 
   api::AdminOptions MakeAdminOptions();

@@ -60,7 +60,13 @@ void MembershipLeader::Ask(const char* method, std::string request, absl::Durati
 
 void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
                              absl::Duration timeout, PeerCompletion caller) {
-  if (method == cluster::kJoinCall) return Ask(kAdmitCall, bytes, timeout, std::move(caller));
+  if (method == cluster::kJoinCall) {
+    // The leader can't tell which port the request came through, so each member checks its own.
+    const absl::StatusOr<cluster::JoinRequest> request = cluster::DecodeJoinRequest(bytes);
+    if (!request.ok()) return caller.Answer(request.status());
+    if (auto refusal = RefuseAtWeakPort(*request)) return caller.Answer(*std::move(refusal));
+    return Ask(kAdmitCall, bytes, timeout, std::move(caller));
+  }
   if (method == kAdmitCall) return OnJoin(bytes, timeout).Start(AnswerTo(std::move(caller)));
   const std::optional<MemberRequest> request = ParseMessage<MemberRequest>(bytes);
   if (!request || request->member_id() == 0) {
@@ -81,6 +87,19 @@ bool MembershipLeader::Leads() const {
 
 // Joining.
 
+std::optional<std::string> MembershipLeader::RefuseAtWeakPort(const cluster::JoinRequest& request) {
+  if (request.added()) return std::nullopt;
+  const std::string why = context_.process.WhyPeerPortIsWeaker(machine_.store().users()->enabled);
+  if (why.empty()) return std::nullopt;
+  if (rejection_log_limit_.Allow(context_.runtime.Uptime())) {
+    context_.Warn(fmt::format("rejected a join request: name={} reason={}",
+                              QuoteForLog(request.name()), why));
+  }
+  return cluster::RetryJoin(
+      fmt::format("{} accepts no new members, because clients must authenticate but {}",
+                  context_.config.name, why));
+}
+
 Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration timeout) {
   CO_ASSIGN_OR_RETURN(const cluster::JoinRequest request, cluster::DecodeJoinRequest(bytes));
   if (!Leads()) Tick();  // This member may have been elected since its last tick.
@@ -94,6 +113,7 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   const ReadResult read = co_await context_.AwaitOnLoop<ReadResult>(
       [&](auto done) { replica_.Read(timeout, std::move(done)); });
   if (read.error != ReplicaError::kNone) co_return Unavailable(Describe(read.error));
+  if (auto refusal = RefuseAtWeakPort(request)) co_return *std::move(refusal);
   // Check whether the members that the joining process would replace still respond. They might be
   // running even though the leader has no Raft connection to them.
   std::vector<cluster::ListedMember> to_replace;

@@ -65,6 +65,9 @@ class MembershipLeader {
              PeerCompletion caller);
   bool Leads() const;  // Whether this member is the leader in the term of `leadership_`.
 
+  // Returns a JoinAnswer if no operator has added the process, and this member's peer port is
+  // weaker than its client port.
+  std::optional<std::string> RefuseAtWeakPort(const cluster::JoinRequest& request);
   Task<std::string> OnJoin(std::string bytes, absl::Duration timeout);  // Yields a JoinAnswer.
   void OnLeave(const MemberRequest& request, PeerCompletion caller);
   void OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,

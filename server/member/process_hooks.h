@@ -3,6 +3,7 @@
 // give each its own implementation.
 #pragma once
 
+#include <string>
 #include <string_view>
 
 #include "absl/status/status.h"
@@ -32,6 +33,9 @@ class ProcessHooks {
   // The data directory is locked and the identity is read, so the process may open its peer port.
   // Called once, before any traffic. An error fails the start.
   virtual absl::Status OnDiskLocked() { return absl::OkStatus(); }
+  // If joining through the peer port would bypass the client port's access control, returns the
+  // reason and the fix, and otherwise "". `auth_enabled` is the state of the store.
+  virtual std::string WhyPeerPortIsWeaker(bool /*auth_enabled*/) const { return {}; }
   // Another cluster has superseded this one. The process stays up but must stop serving clients.
   virtual void OnSuperseded() {}
 };

@@ -36,7 +36,8 @@ class ClusterMonitor {
   virtual std::future<void> AnnounceStop() = 0;
 
   // kWithClients is like kProtobuf but also identifies clients, so only root and users with the
-  // kvd:observer role may receive it.
+  // kvd:observer role may receive it. kJson is for anonymous callers, so it omits settings and
+  // the backup URL if the cluster authenticates clients.
   enum class Encoding { kProtobuf, kWithClients, kJson };
   // Yields an encoded kvd.v1.ClusterStatusResponse.
   virtual void ClusterStatus(Encoding encoding, Done<std::string> done) = 0;

@@ -78,6 +78,7 @@ inline constexpr auto kJsonPaths = std::to_array<JsonPath>({
     {"kvd/kv/authenticate", "kvd.v1.KV.Authenticate"},
 
     // The remaining paths are for the console.
+    {"kvd/status", "kvd.v1.Admin.ClusterStatus"},
     {"kvd/activity", "kvd.v1.Admin.Activity"},
     {"kvd/browse/children", "kvd.v1.Browse.Children"},
     {"kvd/browse/search", "kvd.v1.Browse.Search"},

@@ -92,7 +92,8 @@ class ServiceSet {
       {parts_.runtime, parts_.metrics, &audit_, &activity_, parts_.sources.now, parts_.spans},
       options_.slow_request};
   Authenticator authenticator_{{common_, parts_.sources, tokens_, audit_}};
-  AuthService auth_{{common_, parts_.sources, tokens_, audit_, parts_.network}};
+  AuthService auth_{{common_, parts_.sources, tokens_, audit_, parts_.network,
+                     parts_.admin.why_joins_bypass_auth}};
   KvService kv_{{common_, *parts_.backend, *parts_.metrics, reads_, space_, quota_reporter_,
                  waiting_, parts_.monitor}};
   QuotaService quotas_{{common_, reads_, quota_reporter_}};

@@ -220,7 +220,9 @@ class Services::Running {
     const absl::Status root = services_.auth_service().CheckRootPasswordFile();
     if (!root.ok()) status.add_warnings(std::string(Message(root)));
     for (const std::string& warning : user_reconciler_.Warnings()) status.add_warnings(warning);
-    if (parts_.store->users()->enabled) status.mutable_settings()->set_authenticates_clients(true);
+    if (parts_.store->users()->enabled || context_.auth_required()) {
+      status.mutable_settings()->set_authenticates_clients(true);
+    }
     const std::string declared = services_.quota_reconciler().warning();
     if (!declared.empty()) status.add_warnings(declared);
     const std::string snapshot = services_.maintenance().SnapshotWarning();

@@ -150,6 +150,10 @@ struct Config {
   Variables shown_fixed;
   Variables shown_reloadable;
 
+  // Whether the settings alone show that clients are told apart as users.
+  bool RequiresUsers() const {
+    return !services.auth.root_password_file.empty() || client_tls.client_cert_auth;
+  }
   bool HasPeerSecret() const {
     return !peer_tls.secret_file.empty() || !discovery.peer_secret_name.empty();
   }
@@ -162,7 +166,7 @@ struct ConfigSources {
   Variables environment;
   std::function<absl::StatusOr<std::string>(const std::string& path)> read_file;
   std::function<bool(const std::string& path)> exists = [](const std::string&) { return false; };
-  // Resolves a host name to its addresses. The results are only compared for equality.
+  // Resolves a host name to its IP addresses, as text. Returns none if that fails.
   std::function<std::vector<std::string>(const std::string& host)> resolve =
       [](const std::string& host) { return std::vector{host}; };
   // See IsOwnAddress and SourceAddressFor in base/socket_address.h.

@@ -52,7 +52,7 @@ class Context {
   bool AllowsNameOf(X509& certificate) const;
 
   // Whether a certificate might be trusted by both this context and `other`, because their CAs are
-  // equal or related. This is a heuristic, so use the result only for a warning.
+  // equal or related. Where the files leave that open, the result is true.
   bool MayShareCaWith(const Context& other) const;
 
   X509* certificate() const;  // The port's certificate, or null if it has none.

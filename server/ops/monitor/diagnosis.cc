@@ -344,6 +344,12 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
                                : fmt::format("{} days", hours / 24)),
         "Replace the certificate files. kvd reloads them without a restart.");
   }
+  if (!member.weak_peer_port().empty()) {
+    AddProblem(cluster, Problem::CRITICAL,
+               fmt::format("member {} refuses joins, because clients must authenticate but {}",
+                           name, member.weak_peer_port()),
+               "Until the peer port is protected, a member that loses its disk is not replaced.");
+  }
   for (const std::string& warning : member.warnings()) {
     if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk")) {
       continue;  // Already reported above.
@@ -612,6 +618,42 @@ kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_versio
     if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
   }
   return upgrade;
+}
+
+bool AuthenticatesClients(const Cluster& cluster) {
+  return std::ranges::any_of(cluster.members(), [](const MemberStatus& member) {
+    return member.settings().authenticates_clients();
+  });
+}
+
+void RemovePrivateFacts(Cluster& cluster) {
+  for (MemberStatus& member : *cluster.mutable_members()) {
+    member.clear_settings();
+    member.clear_warnings();
+    member.clear_weak_peer_port();
+    if (!member.error().empty()) member.set_error("it is not responding");
+    if (member.has_disk_health()) member.mutable_disk_health()->clear_next_step();
+    if (!member.has_backup()) continue;
+    kvd::v1::ContinuousBackup& backup = *member.mutable_backup();
+    backup.clear_url();
+    backup.clear_error();
+    // The problems that these three cause quote the URL.
+    backup.clear_uploads_alone();
+    backup.clear_other_clusters();
+    backup.clear_competing_backups();
+  }
+}
+
+void AddHiddenProblems(const Cluster& full, Cluster& cluster) {
+  const int hidden = full.problems_size() - cluster.problems_size();
+  if (hidden <= 0) return;
+  const auto critical = [](const Cluster& each) {
+    return std::ranges::count(each.problems(), Problem::CRITICAL, &Problem::severity);
+  };
+  AddProblem(cluster, critical(full) > critical(cluster) ? Problem::CRITICAL : Problem::WARNING,
+             fmt::format("{} shown only to authenticated users",
+                         hidden == 1 ? "1 problem is" : fmt::format("{} problems are", hidden)),
+             "Log in on the Keys page of the client port, or run `kvctl status`.");
 }
 
 Cluster DiagnoseWaiting(std::string_view reason) {

@@ -40,6 +40,15 @@ void DiagnoseQuotas(const std::vector<kvd::v1::QuotaStatus>& quotas, bool public
 kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
                                  uint32_t cluster_version, bool confirmed);
 
+// Whether any member requires credentials, so that anonymous callers may not see everything.
+bool AuthenticatesClients(const kvd::v1::ClusterStatusResponse& cluster);
+// Removes what anonymous callers may not see: settings, the backup URL, and free text that may
+// quote them. Call it before Diagnose, which copies such facts into the problems.
+void RemovePrivateFacts(kvd::v1::ClusterStatusResponse& cluster);
+// Adds a problem that counts those which only `full` has, so that `cluster` doesn't look healthy.
+void AddHiddenProblems(const kvd::v1::ClusterStatusResponse& full,
+                       kvd::v1::ClusterStatusResponse& cluster);
+
 // Returns the status of a process that isn't serving clients. `reason` may be empty.
 kvd::v1::ClusterStatusResponse DiagnoseWaiting(std::string_view reason);
 

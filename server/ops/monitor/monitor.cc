@@ -230,31 +230,38 @@ void Monitor::MeasureHistoryShare(std::function<void()> then) {
 
 void Monitor::DiagnoseAndAnswer(const raft::Members& members,
                                 kvd::v1::ClusterStatusResponse cluster) {
-  history_share_.compacted = parts_.store->applied_state().compacted;
-  Diagnose(members, cluster, history_share_);
-  const QuotaReport report = services_.quotas();
-  DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
   if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), /*confirmed=*/false)
            .in_progress()) {
-    return AnswerStatus(std::move(cluster), /*confirmed=*/false);
+    return AnswerStatus(members, std::move(cluster), /*confirmed=*/false);
   }
   // An upgrade is in progress, so confirm the cluster version with a linearizable read. Otherwise a
   // lagging member could report that a rollback is possible after the version has been raised.
-  auto answer = [this, cluster = std::move(cluster)](const ReadResult& read) mutable {
-    AnswerStatus(std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
+  auto answer = [this, members, cluster = std::move(cluster)](const ReadResult& read) mutable {
+    AnswerStatus(members, std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
   };
   parts_.replica->Read(kReportTimeout, OnLoop(handle_, std::move(answer)));
 }
 
-void Monitor::AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed) {
-  *cluster.mutable_upgrade() = DiagnoseUpgrade(cluster, parts_.store->cluster_version(), confirmed);
-  *cluster.mutable_events() = events_.List();
-  kvd::v1::ClusterStatusResponse with_clients = cluster;
-  DiagnoseClients(with_clients, /*names_clients=*/true);
-  status_.with_clients = with_clients.SerializeAsString();
-  DiagnoseClients(cluster, /*names_clients=*/false);
-  status_.protobuf = cluster.SerializeAsString();
-  status_.json = ToJson(cluster);
+void Monitor::AnswerStatus(const raft::Members& members, kvd::v1::ClusterStatusResponse facts,
+                           bool confirmed) {
+  *facts.mutable_upgrade() = DiagnoseUpgrade(facts, parts_.store->cluster_version(), confirmed);
+  *facts.mutable_events() = events_.List();
+  history_share_.compacted = parts_.store->applied_state().compacted;
+  const QuotaReport report = services_.quotas();
+  const auto diagnose = [&](bool names_clients) {
+    kvd::v1::ClusterStatusResponse cluster = facts;
+    Diagnose(members, cluster, history_share_);
+    DiagnoseQuotas(report.quotas, report.public_prefixes, cluster);
+    DiagnoseClients(cluster, names_clients);
+    return cluster;
+  };
+  status_.with_clients = diagnose(/*names_clients=*/true).SerializeAsString();
+  const kvd::v1::ClusterStatusResponse for_users = diagnose(/*names_clients=*/false);
+  status_.protobuf = for_users.SerializeAsString();
+  if (AuthenticatesClients(facts)) RemovePrivateFacts(facts);
+  kvd::v1::ClusterStatusResponse for_anybody = diagnose(/*names_clients=*/false);
+  AddHiddenProblems(for_users, for_anybody);
+  status_.json = ToJson(for_anybody);
   AnswerCallers(status_);
 }
 

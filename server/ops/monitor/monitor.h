@@ -78,7 +78,8 @@ class Monitor final : public ClusterMonitor {
   // `then` when done, or after kHistoryShareTimeout at the latest.
   void MeasureHistoryShare(std::function<void()> then);
   void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
-  void AnswerStatus(kvd::v1::ClusterStatusResponse cluster, bool confirmed);
+  void AnswerStatus(const raft::Members& members, kvd::v1::ClusterStatusResponse facts,
+                    bool confirmed);
   void AnswerCallers(Query& query) const;
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   // Answers `caller` with this member's own report.

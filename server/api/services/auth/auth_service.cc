@@ -223,6 +223,14 @@ void AuthService::ProposeUnchanged(const Call& call, Request request, Changed do
   if (kKind == Kind::AUTH_DISABLE && parts_.context.auth_required()) {
     return std::move(done)(ManagedByFlag("authentication cannot be disabled"));
   }
+  // Check the port here and not when the command is applied, because members' ports may differ.
+  if (kKind == Kind::AUTH_ENABLE && parts_.why_joins_bypass_auth &&
+      !parts_.store.users()->enabled) {
+    if (const std::string why = parts_.why_joins_bypass_auth(); !why.empty()) {
+      return std::move(done)(FailedPrecondition(
+          "authentication was not enabled, because joining the cluster would bypass it: {}", why));
+    }
+  }
   const auto [user, role] = UserAndRoleOf<kKind>(request);
   const absl::Status allowed = user_reconciler_.CheckChange(user, role);
   if (!allowed.ok()) return std::move(done)(allowed);

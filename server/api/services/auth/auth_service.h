@@ -32,6 +32,7 @@ class AuthService {
     auth::TokenProvider& tokens;
     AuditLog& audit;
     Network* network;
+    std::function<std::string()> why_joins_bypass_auth;  // See AdminHandlers. May be empty.
   };
   explicit AuthService(const Parts& parts);
   ~AuthService() { Stop(); }

@@ -23,6 +23,8 @@ struct AdminHandlers {
   // Optional. Adds backup state, certificates and warnings to a member's status.
   std::function<void(kvd::v1::MemberStatus&)> describe = {};
   std::function<void(Done<kvd::v1::DebugInfoResponse>)> debug_info = {};  // Optional.
+  // Optional. Says why joining the cluster would bypass authentication, or returns "".
+  std::function<std::string()> why_joins_bypass_auth = {};
 };
 
 class AdminService {

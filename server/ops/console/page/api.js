@@ -43,7 +43,11 @@ async function post(path, body, signal) {
   }
 }
 
-export const clusterStatus = async () => (await request('cluster.json')).json();
+// With authentication on, cluster.json leaves out some problems, which only a user who has logged in may see.
+const publicStatus = async () => (await request('cluster.json')).json();
+export const clusterStatus = () => session().token
+  ? call('kvd/status').catch(error => error.httpStatus ? publicStatus() : Promise.reject(error))
+  : publicStatus();
 export const isReadOnly = async () => Boolean((await (await request('settings.json')).json()).read_only);
 export const call = async (path, fields = {}) => (await post(path, JSON.stringify(fields))).json();
 

@@ -65,6 +65,18 @@ Outcome ShowAuthStatus(const Arguments& arguments) {
   });
 }
 
+Outcome PrintToken(const Arguments& arguments) {
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  if (session.options().user.empty()) return InvalidArgument("auth token requires --user");
+  pb::AuthenticateRequest request;
+  request.set_name(session.options().user);
+  request.set_password(session.options().password);
+  const auto login = session.Call(client::kAuthenticate, request);
+  if (!login.ok()) return Fail(login);
+  PrintResult(arguments, login.response.token() + "\n", {{"token", login.response.token()}});
+  return kOk;
+}
+
 struct PasswordArguments : Arguments {
   bool interactive = Bind(&interactive, "interactive",
                           "prompt for the password; if false, read it from standard input", "true");
@@ -378,22 +390,31 @@ Outcome RevokePermission(const PermissionArguments& arguments) {
 }
 
 Command AuthCommand() {
-  return {.name = "auth",
-          .summary = "Enable or disable authentication",
-          .children = {
-              {.name = "enable",
-               .summary = "Require all clients to authenticate",
-               .text = "The root user must already exist. This command grants it the root role.\n\n"
-                       "Example:\n"
-                       "  kvctl user add root\n"
-                       "  kvctl auth enable",
-               .run = WithUsageCheck(EnableAuth)},
-              {.name = "disable",
-               .summary = "Give all clients full access; users and roles are kept",
-               .run = WithUsageCheck(DisableAuth)},
-              {.name = "status",
-               .summary = "Show whether authentication is enabled",
-               .run = WithUsageCheck(ShowAuthStatus)}}};
+  return {
+      .name = "auth",
+      .summary = "Enable or disable authentication",
+      .children = {
+          {.name = "enable",
+           .summary = "Require all clients to authenticate",
+           .text = "The root user must already exist. This command grants it the root role.\n\n"
+                   "Example:\n"
+                   "  kvctl user add root\n"
+                   "  kvctl auth enable",
+           .run = WithUsageCheck(EnableAuth)},
+          {.name = "disable",
+           .summary = "Give all clients full access; users and roles are kept",
+           .run = WithUsageCheck(DisableAuth)},
+          {.name = "status",
+           .summary = "Show whether authentication is enabled",
+           .run = WithUsageCheck(ShowAuthStatus)},
+          {.name = "token",
+           .summary = "Log in and print a token for tools such as grpcurl and curl",
+           .text =
+               "Send the token in the gRPC metadata \"token\" or the HTTP header Authorization.\n"
+               "By default, it expires five minutes after its last use.\n\n"
+               "Example:\n"
+               "  kvctl --user root --password-file root.password auth token",
+           .run = WithUsageCheck(PrintToken)}}};
 }
 
 Command UserCommand() {

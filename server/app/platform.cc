@@ -14,7 +14,6 @@
 #include "base/descriptor.h"
 #include "base/status.h"
 #include "server/member/kube/desired.h"
-#include "server/member/kube/marker.h"
 #include "server/member/kube/service_names.h"
 
 namespace kv {
@@ -59,10 +58,12 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
           .record = fmt::format("_peer._tcp.{}.{}.svc", discovery.peer_service, name_space)});
   if (discovery.marker) {
     marker = std::make_unique<kube::ConfigMapMarker>(
-        client.get(), kube::ConfigMapMarker::Options{.name_space = name_space,
-                                                     .name = discovery.MarkerName(),
-                                                     .statefulset = discovery.statefulset,
-                                                     .data_dir = config.data_dir});
+        client.get(),
+        kube::ConfigMapMarker::Options{.name_space = name_space,
+                                       .name = discovery.MarkerName(),
+                                       .statefulset = discovery.statefulset,
+                                       .data_dir = config.data_dir,
+                                       .default_auth = discovery.auth_new_clusters_only});
   }
   const auto secret = [&](const std::string& name) {
     return name.empty() ? nullptr : std::make_unique<kube::Secret>(client.get(), name_space, name);

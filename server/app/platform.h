@@ -10,6 +10,7 @@
 #include "server/app/config/config.h"
 #include "server/member/cluster/platform.h"
 #include "server/member/kube/api_client.h"
+#include "server/member/kube/marker.h"
 #include "server/member/kube/secret.h"
 
 namespace kv {
@@ -25,7 +26,7 @@ struct Platform {
   std::unique_ptr<kube::ApiClient> client;
   std::unique_ptr<cluster::DesiredCountSource> desired;
   std::unique_ptr<cluster::PodNameSource> names;
-  std::unique_ptr<cluster::BootstrapMarkerStore> marker;
+  std::unique_ptr<kube::ConfigMapMarker> marker;
   std::unique_ptr<kube::Secret> peer_secret;  // The keys that authenticate peers.
   std::unique_ptr<kube::Secret> root_secret;  // The root password.
   std::unique_ptr<kube::Secret> ca_secret;    // The CA of the client ports.

@@ -173,6 +173,7 @@ Server::~Server() {
   metrics_.SetDiskHealthSource(nullptr);
   backup_store_.Cancel();
   security_.Stop();
+  default_auth_.Stop();
   network_.Stop();
 }
 
@@ -290,6 +291,8 @@ absl::Status Server::OnDiskLocked() {
   RememberDataDirectory(config_);
   RETURN_IF_ERROR(security_.OnDiskLocked(node_.identity().node_uuid));
   auth_loader_.OnDiskLocked(config_.data_dir);
+  if (platform_.marker != nullptr && !config_.discovery.auth_new_clusters_only)
+    RETURN_IF_ERROR(default_auth_.Forget());
   return network_.Listen();
 }
 
@@ -366,6 +369,7 @@ absl::Status Server::Start() {
 
 // Describes what the member is waiting for, such as the other initial members or an operator.
 std::string Server::Waits() const {
+  if (std::string waits = default_auth_.waits(); !waits.empty()) return waits;
   return ForAnonymousCallers(config_,
                              fmt::format("{}", fmt::join(node_.membership_status().waits, "; ")));
 }
@@ -402,9 +406,20 @@ void Server::OnStarted(absl::Status status) {
   if (IsOutOfDiskSpace(status) && node_.identity().initialized) RestartForFullDisk(Message(status));
   if (!status.ok()) return End(status);
   security_.OnMember(&network_, &node_.replica(), &node_.machine());
+  if (config_.discovery.auth_new_clusters_only)
+    return node_.AwaitData([this] { DecideAuthAndServe(); });
   // Serve closes `waiting_port_`, which waits for requests that need the node's loop. It would
   // deadlock on that loop, so run it on `loop_`.
   node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
+}
+
+void Server::DecideAuthAndServe() {
+  const auto decided = [this](bool applies) {
+    if (!applies) loop_->Post([this] { options_.auth.root_password_file.clear(); });
+    // Check the data again, because the member may have halted during the decision.
+    node_.AwaitData([this] { loop_->Post([this] { Serve(); }); });
+  };
+  default_auth_.Decide({platform_.marker.get(), &node_.replica(), &node_.store(), decided});
 }
 
 void Server::Serve() {
@@ -562,6 +577,7 @@ void Server::DrainClients() {
 
 void Server::StopAll() {
   if (!services_) backup_store_.Cancel();  // Abort any restore, which would block Node::Stop.
+  default_auth_.Stop();
   waiting_port_.reset();
   serving_ = false;
   DrainClients();

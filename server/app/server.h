@@ -22,6 +22,7 @@
 #include "server/app/backup_store.h"
 #include "server/app/config/config.h"
 #include "server/app/cpu_meter.h"
+#include "server/app/default_auth.h"
 #include "server/app/directory_watch.h"
 #include "server/app/platform.h"
 #include "server/app/port_security.h"
@@ -88,6 +89,7 @@ class Server final : private ProcessHooks {
   std::string Waits() const;
   void ReadClusterJson(api::Done<std::string> done);
   void OnStarted(absl::Status status);
+  void DecideAuthAndServe();
   void Serve();
   void StopServing();
   void AwaitLeader();
@@ -125,6 +127,7 @@ class Server final : private ProcessHooks {
   api::AdminServer admin_;
   PeerNetwork network_;
   AuthLoader auth_loader_{&runtime_, &config_.services.auth, &platform_};
+  DefaultAuth default_auth_{&runtime_, config_.data_dir};
   BackupStore backup_store_{config_};
   std::atomic<bool> removed_ = false;
   std::atomic<bool> drained_ = false;

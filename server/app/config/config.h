@@ -48,10 +48,11 @@ struct DiscoveryConfig {
   // Where to read the desired number of members.
   DesiredFrom desired_from = DesiredFrom::kApiServer;
   std::string desired_file = "/etc/kvd/topology/replicas";
-  bool marker = true;            // --bootstrap-marker=configmap
-  std::string peer_secret_name;  // The Secret with the members' TLS keys, if any.
-  std::string auth_secret_name;  // The Secret with the root password, if any.
-  std::string ca_secret_name;    // The Secret with the CA for --auto-tls, if any.
+  bool marker = true;                   // --bootstrap-marker=configmap
+  std::string peer_secret_name;         // The Secret with the members' TLS keys, if any.
+  std::string auth_secret_name;         // The Secret with the root password, if any.
+  std::string ca_secret_name;           // The Secret with the CA for --auto-tls, if any.
+  bool auth_new_clusters_only = false;  // See server/app/default_auth.h.
 
   bool on() const { return !join.empty() || !statefulset.empty(); }
   // The name of the bootstrap marker, a ConfigMap that records that the cluster exists.

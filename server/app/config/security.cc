@@ -169,6 +169,12 @@ absl::Status CheckUsers(const Config& config) {
     return InvalidArgument(
         "--auth-secret-name requires --kubernetes-statefulset and --auth-root-password-file");
   }
+  if (config.discovery.auth_new_clusters_only &&
+      (!in_pod || !config.discovery.marker || config.services.auth.root_password_file.empty())) {
+    return InvalidArgument(
+        "--auth-new-clusters-only requires --kubernetes-statefulset, --bootstrap-marker=configmap "
+        "and --auth-root-password-file");
+  }
   if (config.services.auth.kubernetes_audience.empty()) return absl::OkStatus();
   if (!in_pod) return InvalidArgument("--auth-kubernetes requires --kubernetes-statefulset");
   for (const std::vector<Url>* urls :
@@ -273,6 +279,10 @@ Flags SecurityFlags(Config& config) {
 
       {"auth-root-password-file", Into(config.services.auth.root_password_file),
        "file with the root password; enables authentication permanently", "none", kUsers},
+      {"auth-new-clusters-only", Into(config.discovery.auth_new_clusters_only),
+       "in a StatefulSet, ignore --auth-root-password-file if the first cluster was created "
+       "without this flag, or restored from a backup without authentication",
+       "false", kUsers},
       {"auth-users-file", Into(config.services.auth.users_file),
        "YAML file that declares users and the key prefixes they can access; reloaded automatically",
        "none", kUsers},

@@ -54,6 +54,13 @@ absl::StatusOr<BootstrapMarker> Parse(std::string_view name, const std::string& 
   return marker;
 }
 
+// Returns the cluster that the marker names or, after `kvctl recover forget`, named last. Returns 0
+// if it has never named one.
+uint64_t LatestCluster(const BootstrapMarker& marker) {
+  if (marker.cluster_id != 0 || marker.superseded.empty()) return marker.cluster_id;
+  return marker.superseded.back();
+}
+
 // Returns the normalized path with a trailing slash, so that starts_with matches only whole path
 // components.
 std::string AsDirectory(const std::string& path) {
@@ -117,6 +124,43 @@ void ConfigMapMarker::Read(absl::AnyInvocable<void(absl::StatusOr<BootstrapMarke
   });
 }
 
+void ConfigMapMarker::ReadStored(absl::AnyInvocable<void(absl::StatusOr<Stored>) &&> done) {
+  const auto parse = [this](const absl::StatusOr<ApiResponse>& answer) -> absl::StatusOr<Stored> {
+    RETURN_IF_ERROR(Check(answer));
+    ASSIGN_OR_RETURN(BootstrapMarker marker, Parse(options_.name, answer->body));
+    const nlohmann::json object =
+        nlohmann::json::parse(answer->body, nullptr, /*allow_exceptions=*/false);
+    return Stored{std::move(marker), ReadId(Text(object, "/data/defaultAuthCluster"))};
+  };
+  client_->Get(path_, [parse, done = std::move(done)](const auto& answer) mutable {
+    std::move(done)(parse(answer));
+  });
+}
+
+void ConfigMapMarker::HasDefaultAuth(uint64_t cluster_id,
+                                     absl::AnyInvocable<void(absl::StatusOr<bool>) &&> done) {
+  ReadStored([cluster_id, done = std::move(done)](const absl::StatusOr<Stored>& stored) mutable {
+    if (!stored.ok()) return std::move(done)(stored.status());
+    std::move(done)(stored->default_auth_cluster == cluster_id);
+  });
+}
+
+void ConfigMapMarker::SetDefaultAuth(uint64_t cluster_id, bool on,
+                                     absl::AnyInvocable<void(absl::Status) &&> done) {
+  ReadStored([=, this, done = std::move(done)](const absl::StatusOr<Stored>& stored) mutable {
+    if (!stored.ok()) return std::move(done)(stored.status());
+    const uint64_t latest = LatestCluster(stored->marker);
+    if ((latest != 0 && latest != cluster_id) || (stored->default_auth_cluster == cluster_id) == on)
+      return std::move(done)(absl::OkStatus());
+    nlohmann::json patch = {{"metadata", {{"resourceVersion", stored->marker.version}}}};
+    patch["data"]["defaultAuthCluster"] =
+        on ? nlohmann::json(fmt::format("{:x}", cluster_id)) : nlohmann::json();
+    client_->Patch(path_, patch.dump(), [this, done = std::move(done)](const auto& answer) mutable {
+      std::move(done)(Check(answer));
+    });
+  });
+}
+
 void ConfigMapMarker::ReadStorage(absl::AnyInvocable<void(Storage) &&> done) {
   const std::string path = fmt::format("/apis/apps/v1/namespaces/{}/statefulsets/{}",
                                        options_.name_space, options_.statefulset);
@@ -151,14 +195,31 @@ void ConfigMapMarker::ReadForBootstrap(
 
 void ConfigMapMarker::Write(BootstrapMarker marker,
                             absl::AnyInvocable<void(absl::Status) &&> done) {
-  if (marker.phase != BootstrapMarker::Phase::kFormed)
-    return Patch(marker, Storage::kUnknown, std::move(done));
-  ReadStorage([this, marker = std::move(marker), done = std::move(done)](Storage storage) mutable {
-    Patch(marker, storage, std::move(done));
+  if (!options_.default_auth || marker.phase == BootstrapMarker::Phase::kNone)
+    return WriteWith(std::move(marker), /*default_auth=*/false, std::move(done));
+  if (marker.phase == BootstrapMarker::Phase::kForming && marker.superseded.empty())
+    return WriteWith(std::move(marker), /*default_auth=*/true, std::move(done));
+  // If this read returns another version than `marker` has, the write fails anyway.
+  ReadStored([this, marker = std::move(marker),
+              done = std::move(done)](const absl::StatusOr<Stored>& stored) mutable {
+    if (!stored.ok()) return std::move(done)(stored.status());
+    const uint64_t latest = LatestCluster(stored->marker);
+    const bool inherits = latest != 0 && latest == stored->default_auth_cluster;
+    WriteWith(std::move(marker), inherits, std::move(done));
   });
 }
 
-void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage,
+void ConfigMapMarker::WriteWith(BootstrapMarker marker, bool default_auth,
+                                absl::AnyInvocable<void(absl::Status) &&> done) {
+  if (marker.phase != BootstrapMarker::Phase::kFormed)
+    return Patch(marker, Storage::kUnknown, default_auth, std::move(done));
+  ReadStorage([this, marker = std::move(marker), default_auth,
+               done = std::move(done)](Storage storage) mutable {
+    Patch(marker, storage, default_auth, std::move(done));
+  });
+}
+
+void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage, bool default_auth,
                             absl::AnyInvocable<void(absl::Status) &&> done) {
   // In a JSON merge patch (RFC 7396), null deletes a key.
   nlohmann::json data = {{"clusterId", nullptr}, {"phase", nullptr}, {"superseded", nullptr}};
@@ -170,6 +231,7 @@ void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage,
   // cluster ID rather than a boolean, because kvd 0.3.0 does not clear it when it writes another
   // cluster into the marker.
   if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
+  if (default_auth) data["defaultAuthCluster"] = data["clusterId"];
   if (!marker.superseded.empty()) {
     data["superseded"] = fmt::format("{:x}", fmt::join(marker.superseded, ","));
   }

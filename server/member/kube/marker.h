@@ -1,6 +1,11 @@
 // Stores the bootstrap marker (cluster::BootstrapMarkerStore) in a ConfigMap: data.clusterId
 // (hexadecimal), data.phase ("forming" or "formed") and data.superseded (ids separated by commas).
 //
+// data.defaultAuthCluster is the ID of the cluster that gets authentication by default
+// (server/app/default_auth.h). The write that announces the very first cluster sets it, so no crash
+// can separate the two, and every cluster that replaces that one inherits it. Because it holds an
+// ID, it doesn't carry over to a cluster that was created without the option or by an older kvd.
+//
 // The Helm chart creates the ConfigMap without these keys, so that applying the chart again does
 // not reset them. This class only updates the ConfigMap and never creates it.
 #pragma once
@@ -19,6 +24,7 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
     std::string name;  // The name of the ConfigMap.
     std::string statefulset{};
     std::string data_dir{};
+    bool default_auth = false;  // Whether Write maintains data.defaultAuthCluster.
   };
   // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, Options options);
@@ -31,12 +37,25 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
   void Write(cluster::BootstrapMarker marker,
              absl::AnyInvocable<void(absl::Status) &&> done) override;
 
+  // Whether data.defaultAuthCluster names the cluster.
+  void HasDefaultAuth(uint64_t cluster_id, absl::AnyInvocable<void(absl::StatusOr<bool>) &&> done);
+  // Makes HasDefaultAuth return `on`, unless the marker belongs to another cluster.
+  void SetDefaultAuth(uint64_t cluster_id, bool on, absl::AnyInvocable<void(absl::Status) &&> done);
+
  private:
   enum class Storage : uint8_t { kUnknown, kEphemeral, kPersistent };
+  struct Stored {
+    cluster::BootstrapMarker marker;
+    uint64_t default_auth_cluster = 0;
+  };
 
+  void ReadStored(absl::AnyInvocable<void(absl::StatusOr<Stored>) &&> done);
+  // Writes the marker. If `default_auth` is set, the same write gives its cluster that default.
+  void WriteWith(cluster::BootstrapMarker marker, bool default_auth,
+                 absl::AnyInvocable<void(absl::Status) &&> done);
   // Reads the StatefulSet to find out which kind of volume holds the data.
   void ReadStorage(absl::AnyInvocable<void(Storage) &&> done);
-  void Patch(const cluster::BootstrapMarker& marker, Storage storage,
+  void Patch(const cluster::BootstrapMarker& marker, Storage storage, bool default_auth,
              absl::AnyInvocable<void(absl::Status) &&> done);
   // Converts a response about the ConfigMap to a status, which is OK only for HTTP 200.
   absl::Status Check(const absl::StatusOr<ApiResponse>& answer) const;

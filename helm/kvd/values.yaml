@@ -52,8 +52,8 @@ config: {}
 
 # -- The Service that clients connect to, named <name>.
 service:
-  # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two require authentication unless you set
-  # `service.allowUnauthenticated`.
+  # -- `ClusterIP`, `NodePort` or `LoadBalancer`. The last two require `auth.enabled=true` or client
+  # certificates, unless you set `service.allowUnauthenticated`.
   type: ClusterIP
   # -- Client port.
   port: 2379
@@ -124,16 +124,17 @@ tls:
     extraDnsNames: []
     # -- Also accept plaintext on the same port while you move clients to TLS.
     allowPlaintext: false
-    # -- Require a client certificate signed by ca.crt (mutual TLS). With auth.enabled, the certificate's
+    # -- Require a client certificate signed by ca.crt (mutual TLS). With authentication, the certificate's
     # common name is used as the user name. Inside the pods, kvctl uses the server certificate as its client
     # certificate, so the server certificate must also be valid for client authentication.
     requireCertificates: false
 
 auth:
-  # -- Create the root user and require clients to authenticate. Setting this back to false doesn't turn
-  # authentication off. Inside the pods, kvctl authenticates as kvd's root user, so anyone who can `kubectl
-  # exec` into a pod has root access to kvd.
-  enabled: false
+  # -- Whether clients must authenticate. If unset, a new, empty cluster requires authentication, and an existing
+  # or restored one stays as it is. `true` enables authentication on any cluster. `false` creates a cluster without
+  # it, but doesn't turn it off. Unless this is false, kvctl in the pods logs in as root, so anyone who can
+  # `kubectl exec` into a pod has root access to kvd.
+  enabled: null
   # -- Users and the key prefixes they can access, such as `shop: {passwordKey: shop, readwrite: [/shop/],
   # read: [/config/]}`. Give each user exactly one of `passwordKey`, `serviceAccount` or `certificate: true`.
   # `passwordKey` is a key in the Secret named by `usersSecretName`. `serviceAccount` is NAME or NAMESPACE/NAME,
@@ -162,8 +163,8 @@ peer:
 
 networkPolicy:
   # -- Create NetworkPolicies that allow only members to reach the peer port. By default, the client port is
-  # reachable only from the release's namespace, but it opens to all sources once both TLS and authentication
-  # are required. The admin port is open to all sources by default.
+  # reachable only from the release's namespace, but it opens to all sources once the values require both TLS and
+  # authentication (`auth.enabled=true` or client certificates). The admin port is open to all sources by default.
   enabled: true
   # -- NetworkPolicyPeers that may reach the client port, such as `{namespaceSelector: {}}`. If set, this list
   # replaces the default rule for that port.
@@ -201,9 +202,11 @@ backup:
   # on a volume that all pods share, mounted with `extraVolumeMounts`.
   url: ""
   # -- A Secret with the output of `kvctl backup key` in its `keys` entry and, optionally, an AWS credentials
-  # file in its `credentials` entry. Without this Secret, the backup isn't encrypted. Changes to the Secret
-  # apply without a restart.
+  # file in its `credentials` entry. Changes to the Secret apply without a restart.
   secretName: ""
+  # -- Allow a backup without `backup.secretName`. It isn't encrypted, so anyone who can read it gets all data and
+  # root access.
+  allowUnencrypted: false
   # -- Verify the S3 server's certificate against `ca.crt` in the Secret named by `backup.secretName`.
   privateCa: false
   # -- How far back you can restore.
@@ -233,8 +236,9 @@ restore:
     # -- When restoring from `url`, restore the data as of this revision instead of the latest state.
     revision: 0
   # -- Number added to the backup's revision, so that clients of the lost cluster detect the restore and
-  # reload their data. With `restore.source.upload`, pass --bump-revision to kvctl instead.
-  bumpRevision: 1000000000
+  # reload their data. If unset or 1000000000, kvd picks a number that keeps two restores from handing out the
+  # same revisions. With `restore.source.upload`, pass --bump-revision to kvctl instead.
+  bumpRevision: null
 
 # -- Rebuild the cluster from a surviving pod after a permanent loss of quorum. Set `pod` to that pod's name and
 # `cluster` to the old cluster's ID. `kvctl recover plan` prints both. The setting takes effect only once, the

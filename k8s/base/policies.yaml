@@ -11,7 +11,7 @@ spec:
       app.kubernetes.io/instance: kvd
       app.kubernetes.io/component: server
 ---
-# Authentication is off, so only this policy keeps other namespaces away from the data. Its name and
+# Keeps other namespaces away, because client traffic isn't encrypted. This policy's name and
 # podSelector differ from the chart's, so that it never changes who can reach the chart's pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,4 +1,4 @@
-# The members fill in the next two objects. They are empty here, so that kubectl apply never overwrites them.
+# The members fill in the next three objects. They are empty here, so that kubectl apply never overwrites them.
 
 # Records that the cluster exists, so that pods that lost their volumes don't bootstrap an empty one.
 apiVersion: v1
@@ -13,12 +13,19 @@ metadata:
   name: kvd-peer
 type: Opaque
 ---
+# Holds the root password.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: kvd-root
+type: Opaque
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: kvd
 ---
-# These pods don't use kvd-root and kvd-auto-ca. The chart's pods do, and must not lose access to them
+# These pods don't use kvd-auto-ca. The chart's pods do, and must not lose access to it
 # if someone applies this Role on top.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

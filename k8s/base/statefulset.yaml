@@ -21,7 +21,7 @@ spec:
         app.kubernetes.io/managed-by: kustomize  # The NetworkPolicy selects this label.
         kvd/secured: "false"  # Keeps these pods closed to other namespaces during a switch to the chart.
       annotations:
-        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp,root
     spec:
       serviceAccountName: kvd
       enableServiceLinks: false  # kvd would read variables such as KVD_PORT as settings.
@@ -40,6 +40,10 @@ spec:
             - --kubernetes-node=$(NODE_NAME)
             - --initial-cluster-token=$(NAMESPACE)/kvd
             - --peer-secret-name=kvd-peer
+            # Require authentication if this is a new cluster, with a root password generated into this Secret.
+            - --auth-new-clusters-only=true
+            - --auth-secret-name=kvd-root
+            - --auth-root-password-file=/run/kvd/root/password
             # Keep an hour of history. By default, it grows until the volume is full.
             - --auto-compaction-retention=1h
             # Polling lowers latency, but uses far more CPU than the pod requests.
@@ -55,6 +59,10 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            # Let kvctl in the pod log in as root, at any member.
+            - {name: KVCTL_USER, value: root}
+            - {name: KVCTL_PASSWORD_FILE, value: /run/kvd/root/password}
+            - {name: KVCTL_INSECURE_CREDENTIALS, value: "true"}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -84,8 +92,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kvd}
             - {name: tmp, mountPath: /tmp}  # Scratch space for kvctl.
+            - {name: root, mountPath: /run/kvd/root}
       volumes:
         - {name: tmp, emptyDir: {}}
+        - {name: root, emptyDir: {medium: Memory, sizeLimit: 1Mi}}  # Keeps the root password off the disk.
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

@@ -5,6 +5,15 @@
 {{- end -}}
 {{- end -}}
 
+{{/*
+The revision jump that the user has chosen, if any. 1000000000 doesn't count: it was the default of earlier charts, so
+`helm upgrade --reuse-values` keeps passing it, and a fixed jump makes two restores hand out the same revisions.
+*/}}
+{{- define "kvd.bumpRevision" -}}
+{{- $bump := .Values.restore.bumpRevision -}}
+{{- if and (not (kindIs "invalid" $bump)) (ne (int64 $bump) 1000000000) }}{{ int64 $bump }}{{ end -}}
+{{- end -}}
+
 {{/* kvd's flags for the continuous backup and for a restore. */}}
 {{- define "kvd.backupConfig" -}}
 {{- if .Values.backup.url }}
@@ -14,12 +23,16 @@ backup-retention: {{ .Values.backup.retention }}
 {{- end }}
 {{- if include "kvd.backupSecret" . }}
 backup-key-file: /run/kvd/backup/keys
+{{- else if .Values.backup.url }}
+backup-key-file: none
 {{- end }}
 {{- if and .Values.restore.enabled .Values.restore.source.upload }}
 restore-from: "-"
 {{- else if .Values.restore.enabled }}
 restore-from: {{ .Values.restore.source.url | default (print "/restore/" .Values.restore.source.pvc.file) | quote }}
-restore-bump-revision: {{ int64 .Values.restore.bumpRevision }}
+{{- with include "kvd.bumpRevision" . }}
+restore-bump-revision: {{ . }}
+{{- end }}
 {{- with .Values.restore.source.clusterId }}
 restore-cluster-id: {{ quote . }}
 {{- end }}

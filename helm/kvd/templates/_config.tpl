@@ -53,6 +53,7 @@ trusted-ca-file: tls.client.requireCertificates
 client-cert-auth: tls.client.requireCertificates
 auth-root-password-file: auth.secretName
 auth-secret-name: auth.enabled
+auth-new-clusters-only: auth.enabled
 auth-users-file: auth.users
 auth-kubernetes: auth.serviceAccountAudience
 config-file: ""

@@ -12,7 +12,13 @@
 {{- if or (include "kvd.tlsSecret" .) .Values.tls.client.generate }}true{{ end -}}
 {{- end -}}
 
-{{/* Not empty if clients must authenticate. TLS alone keeps no client out. */}}
+{{/* Not empty unless auth.enabled is false. If it is unset, kvd decides whether the root password applies. */}}
+{{- define "kvd.hasRootPassword" -}}
+{{- if or .Values.auth.enabled (kindIs "invalid" .Values.auth.enabled) }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if clients must authenticate. TLS alone keeps no client out, and an unset auth.enabled leaves an
+existing cluster open. */}}
 {{- define "kvd.authenticates" -}}
 {{- if or .Values.auth.enabled .Values.tls.client.requireCertificates }}true{{ end -}}
 {{- end -}}
@@ -89,7 +95,7 @@ owner could then reach kvd through a browser. An http:// page must never use a b
 {{- fail (printf "auth.users.%s.certificate requires tls.client.requireCertificates=true" $key) -}}
 {{- end -}}
 {{- if eq $name "root" -}}
-{{- fail "auth.users.root: auth.enabled creates this user; choose another name, with roles: [root]" -}}
+{{- fail "auth.users.root: kvd creates this user itself; choose another name, with roles: [root]" -}}
 {{- else if hasKey $users $name -}}
 {{- fail (printf "auth.users declares %s twice; merge the two entries" $name) -}}
 {{- end -}}
@@ -119,8 +125,11 @@ auth-users-file: /etc/kvd/users.yaml
 trusted-ca-file: /run/kvd/tls/ca.crt
 client-cert-auth: true
 {{- end }}
-{{- if .Values.auth.enabled }}
+{{- if include "kvd.hasRootPassword" . }}
 auth-root-password-file: /run/kvd/root/password
+{{- if not .Values.auth.enabled }}
+auth-new-clusters-only: true
+{{- end }}
 {{- if not .Values.auth.secretName }}
 auth-secret-name: {{ $name }}-root
 {{- end }}
@@ -136,7 +145,7 @@ auth-kubernetes: {{ quote . }}
 - {name: KVCTL_CERT, value: /run/kvd/tls/tls.crt}
 - {name: KVCTL_KEY, value: /run/kvd/tls/tls.key}
 {{- end }}
-{{- if .Values.auth.enabled }}
+{{- if include "kvd.hasRootPassword" . }}
 - {name: KVCTL_USER, value: root}
 - {name: KVCTL_PASSWORD_FILE, value: /run/kvd/root/password}
 {{- end }}
@@ -172,7 +181,7 @@ missing entry in the events of the pod. The mode is 0440, because kvd warns of w
 {{- end }}
 {{- if .Values.auth.secretName }}
 {{- include "kvd.secretVolume" (list "root" .Values.auth.secretName "password") }}
-{{- else if .Values.auth.enabled }}
+{{- else if include "kvd.hasRootPassword" . }}
 {{- /* kvd writes the root password here. It must not reach a disk. */}}
 - name: root
   emptyDir: {medium: Memory, sizeLimit: 1Mi}
@@ -188,7 +197,7 @@ missing entry in the events of the pod. The mode is 0440, because kvd warns of w
 - name: tls
   configMap: {name: {{ include "kvd.fullname" . }}-auto-ca, items: [{key: ca.crt, path: ca.crt}]}
 {{- end }}
-{{- if .Values.auth.enabled }}
+{{- if include "kvd.hasRootPassword" . }}
 {{- $secret := .Values.auth.secretName | default (printf "%s-root" (include "kvd.fullname" .)) }}
 {{- include "kvd.secretVolume" (list "root" $secret "password") }}
 {{- end }}

@@ -6,7 +6,7 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 {{- $name := include "kvd.fullname" . -}}
 {{- $podSpecs := list -}}
 {{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
-  {{- if include "kvd.hasSelectorLabels" (list $ .) }}{{ $podSpecs = append $podSpecs .spec }}{{ end -}}
+  {{- if include "kvd.hasSelectorLabels" (list $ .) }}{{ $podSpecs = append $podSpecs (include "kvd.specWithSettings" . | fromJson) }}{{ end -}}
 {{- end -}}
 
 {{- $installed := dict -}}
@@ -31,10 +31,17 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
     {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in docs/operate/upgrade.md#a-release-with-namespaceoverride" .) -}}
   {{- end -}}
 {{- end -}}
-{{- range append $podSpecs (dig "spec" "template" "spec" dict $installed) | compact -}}
+{{- range append $podSpecs (dig "spec" "template" dict $installed | include "kvd.specWithSettings" | fromJson) | compact -}}
   {{- include "kvd.validateAgainstOldPod" (list $ .) -}}
 {{- end -}}
 {{- include "kvd.validateOldPodsCanRestart" (list . $podSpecs) -}}
+{{- end -}}
+
+{{/* The spec of a pod or pod template as JSON, with kvd's settings as an additional field. */}}
+{{- define "kvd.specWithSettings" -}}
+{{- $spec := deepCopy (.spec | default dict) -}}
+{{- with dig "metadata" "annotations" "kvd/settings" "" . }}{{ $_ := set $spec "settings" . }}{{ end -}}
+{{- toJson $spec -}}
 {{- end -}}
 
 {{/* Not empty if an object has the labels that select this release's members. Arguments: root, object. */}}
@@ -91,8 +98,9 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 {{- $v := (first .).Values -}}
 {{- $pod := toJson (last .) -}}
 {{- $exposed := and (ne $v.service.type "ClusterIP") (not $v.service.allowUnauthenticated) -}}
-{{- if and $exposed (not (regexMatch `"KVCTL_(USER|CERT)"` $pod)) -}}
-  {{- fail (printf "service.type=%s could expose running pods that don't require authentication. Nothing was changed. Enable authentication first, keeping the service values as they were, and wait until all pods are updated" $v.service.type) -}}
+{{- $requiresLogin := and (contains `"KVCTL_USER"` $pod) (not (contains "auth-new-clusters-only" $pod)) -}}
+{{- if and $exposed (not $requiresLogin) (not (contains `"KVCTL_CERT"` $pod)) -}}
+  {{- fail (printf "service.type=%s could expose running pods that don't require authentication. Nothing was changed. Set auth.enabled=true first, keeping the service values as they were, and wait until all pods are updated" $v.service.type) -}}
 {{- end -}}
 {{- if eq $v.persistence.enabled (contains `{"emptyDir":{},"name":"data"}` $pod) -}}
   {{- fail "persistence.enabled cannot change in a running release. Nothing was changed. Save a snapshot, and restore it into a new release" -}}

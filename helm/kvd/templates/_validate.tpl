@@ -45,7 +45,7 @@
 {{- if and $v.restore.enabled $v.restore.source.upload $v.restore.source.pvc.claim -}}
 {{- fail "restore.source.upload and restore.source.pvc.claim are both set; remove one of them" -}}
 {{- end -}}
-{{- if and $v.restore.enabled $v.restore.source.upload (ne (int64 $v.restore.bumpRevision) 1000000000) -}}
+{{- if and $v.restore.enabled $v.restore.source.upload (include "kvd.bumpRevision" .) -}}
 {{- fail "restore.bumpRevision has no effect with restore.source.upload; remove it, and pass --bump-revision to \"kvctl snapshot restore\"" -}}
 {{- end -}}
 {{- if and $v.restore.enabled (not $v.restore.source.upload) (not $v.restore.source.url) (not (and $v.restore.source.pvc.claim $v.restore.source.pvc.file)) -}}
@@ -73,6 +73,9 @@
 {{- fail (printf "%s=%s requires a volume that all pods share; add it to extraVolumes and extraVolumeMounts" $key $url) -}}
 {{- end -}}
 {{- end -}}
+{{- if and $v.backup.url (not $v.backup.secretName) (not $v.backup.allowUnencrypted) -}}
+{{- fail "backup.url requires an encryption key, or anyone who can read the backup gets all data and root access; set backup.secretName, or accept the risk with backup.allowUnencrypted=true" -}}
+{{- end -}}
 {{- if or (eq $v.peer.secretName (print $name "-peer")) (eq $v.auth.secretName (print $name "-root")) -}}
 {{- fail (printf "the Secrets %s-peer and %s-root are managed by the chart; use a different name in peer.secretName and auth.secretName" $name $name) -}}
 {{- end -}}
@@ -98,7 +101,7 @@
 {{- fail "auth.secretName requires auth.enabled=true" -}}
 {{- end -}}
 {{- if and (ne $v.service.type "ClusterIP") (not (include "kvd.authenticates" .)) (not $v.service.allowUnauthenticated) -}}
-{{- fail (printf "service.type=%s would let clients outside Kubernetes read and change every key without authentication; set auth.enabled=true, or accept the risk with service.allowUnauthenticated=true" $v.service.type) -}}
+{{- fail (printf "service.type=%s could let clients outside Kubernetes read and change every key without authentication; set auth.enabled=true, or accept the risk with service.allowUnauthenticated=true" $v.service.type) -}}
 {{- end -}}
 {{- if and (or $v.service.nodePort $v.service.externalTrafficPolicy) (eq $v.service.type "ClusterIP") -}}
 {{- fail "service.nodePort and service.externalTrafficPolicy require service.type=NodePort or LoadBalancer" -}}

@@ -8,8 +8,8 @@ data:
   kvd.yaml: |
     {{- include "kvd.runtimeConfig" . | nindent 4 }}
 {{- $users := include "kvd.users" . }}
-{{- /* Without this ConfigMap the users remain, just as authentication stays on after a rollback of auth.enabled. */}}
-{{- if or .Values.auth.enabled (ne $users "{}") }}
+{{- /* Without this ConfigMap the users remain, just as authentication stays on with auth.enabled=false. */}}
+{{- if or (include "kvd.hasRootPassword" .) (ne $users "{}") }}
 ---
 # The declared users. Changes reach the members within two minutes, without a restart.
 apiVersion: v1

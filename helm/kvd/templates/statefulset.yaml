@@ -94,7 +94,7 @@ spec:
         {{- if include "kvd.tls" . }}
         - {name: KVCTL_ENDPOINTS, value: "https://localhost:2379"}
         - {name: KVCTL_CACERT, value: {{ if $v.tls.client.generate }}/var/lib/kvd/data/client.pem{{ else }}/run/kvd/tls/ca.crt{{ end }}}
-        {{- else if $v.auth.enabled }}
+        {{- else if include "kvd.hasRootPassword" . }}
         {{- /* With --cluster, kvctl logs in at every member, and no member has TLS. */}}
         - {name: KVCTL_INSECURE_CREDENTIALS, value: "true"}
         {{- end }}

@@ -123,6 +123,7 @@ BAD = [
         {"backup": {"url": "file:///mnt2"}, "extraVolumeMounts": [{"name": "a", "mountPath": "/mnt"}]},
         "backup.url=file:///mnt2 requires a volume",
     ),
+    ({"backup": {"url": "s3://bucket"}}, "backup.allowUnencrypted=true"),
     ({"backup": {"retention": "0d"}}, "backup/retention"),
     ({"backup": {"interval": "10ms"}}, "backup/interval"),
     ({"backup": {"privateCa": True}}, "requires backup.secretName"),

@@ -58,7 +58,9 @@ class Release:
         return kubectl_json("-n", self.namespace, "get", *arguments)
 
     def values(self, overrides):
-        return json.dumps({**VALUES, "image": image_values(self.options.image), **overrides})
+        """Most scenarios have anonymous clients. Pass `auth={}` for the chart's default."""
+        image = image_values(self.options.image)
+        return json.dumps({**VALUES, "image": image, "auth": {"enabled": False}, **overrides})
 
     def install(self, *flags, wait=True, chart=CHART, **overrides):
         waits = ("--wait", "--timeout", "5m") if wait else ()

@@ -205,6 +205,7 @@ def test_the_notes_fit_on_one_screen_and_name_what_is_missing():
     for fact in "fewer than 3", "loses its data", "without TLS", "no backup", "snapshot restore", "kvd-root":
         assert fact in notes(worst)
     assert "auth.enabled=true" in notes({}) and "auth.enabled=true" not in notes(SECURED)
+    assert "kvctl auth token" in notes({}) and "token" not in notes({"auth": {"enabled": False}})
     assert "odd number" in notes({"replicaCount": 4}) and "odd number" not in notes({})
 
 
@@ -253,7 +254,23 @@ def test_kvd_reads_the_users_of_the_chart(new_cluster, folder):
 
 def test_removing_the_last_user_deletes_it_but_removing_the_login_does_not():
     assert render(SECURED)["ConfigMap", "kvd-users"]["data"]["users.yaml"].strip() == "{}"
-    assert ("ConfigMap", "kvd-users") not in render()
+    assert render()["ConfigMap", "kvd-users"] == render(SECURED)["ConfigMap", "kvd-users"]
+    assert ("ConfigMap", "kvd-users") not in render({"auth": {"enabled": False}})
+
+
+def test_kvd_decides_about_authentication_only_if_the_value_is_unset():
+    for auth, has_password, decides in (
+        ({}, True, True),
+        ({"enabled": None}, True, True),
+        ({"enabled": True}, True, False),
+        ({"enabled": False}, False, False),
+    ):
+        objects = render({"auth": auth})
+        assert ("auth-new-clusters-only" in settings_of(objects)) == decides
+        assert ("auth-root-password-file" in settings_of(objects)) == has_password
+        assert settings_of(objects)["peer-secret-name"] == "kvd-peer"
+        for pod in pod_of(objects), helm_test_pod(objects):
+            assert ("KVCTL_PASSWORD_FILE" in str(pod["spec"])) == has_password
 
 
 def test_the_quickstart_shows_the_files_of_its_example():
@@ -340,6 +357,16 @@ def test_a_backup_is_mounted_where_kvd_looks_for_it():
     assert "restore" not in yaml.dump(pod_of(render()))
 
 
+def test_a_restore_has_a_fixed_revision_jump_only_if_the_user_chose_one():
+    def jump(**restore):
+        values = {"restore": {"enabled": True, "source": {"url": "s3://b"}, **restore}}
+        return settings_of(render(values)).get("restore-bump-revision")
+
+    assert jump() is None
+    assert jump(bumpRevision=10**9) is None  # --reuse-values passes this default of earlier charts.
+    assert jump(bumpRevision=0) == 0
+
+
 def test_kvctl_finds_the_directory_in_which_kvd_waits_for_an_upload():
     objects = render({"restore": {"enabled": True, "source": {"upload": True}}})
     settings, spec = settings_of(objects), pod_of(objects)["spec"]
@@ -368,9 +395,9 @@ def test_a_restore_from_a_url_gets_the_key_and_starts_no_backup():
 
 
 def test_a_backup_can_go_to_a_shared_volume_without_a_key():
-    objects = render(
-        {"backup": {"url": "file:///mnt/kvd"}, "extraVolumeMounts": [{"name": "shared", "mountPath": "/mnt/"}]}
-    )
+    backup = {"url": "file:///mnt/kvd", "allowUnencrypted": True}
+    objects = render({"backup": backup, "extraVolumeMounts": [{"name": "shared", "mountPath": "/mnt/"}]})
+    assert settings_of(objects)["backup-key-file"] == "none"
     assert settings_of(objects)["backup-url"] == "file:///mnt/kvd"
     assert "/run/kvd/backup" not in str(objects)
 
@@ -669,7 +696,8 @@ def test_the_default_after_total_loss_depends_on_persistence():
     loss = "bootstrap-on-total-loss"
     assert settings_of(render())[loss] == "halt"
     assert loss not in settings_of(render({"persistence": {"enabled": False}}))
-    assert settings_of(render({"persistence": {"enabled": False}, "backup": {"url": "s3://b/p"}}))[loss] == "restore"
+    backup = {"url": "s3://b/p", "secretName": "mine"}
+    assert settings_of(render({"persistence": {"enabled": False}, "backup": backup}))[loss] == "restore"
 
 
 def test_the_cluster_token_is_the_same_as_in_earlier_charts():

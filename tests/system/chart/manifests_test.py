@@ -35,7 +35,8 @@ def assert_same(plain, rendered, fields):
 def arguments():
     """The container's arguments, with the variables expanded as for the first pod."""
     fields = {"metadata.name": "kvd-0", "metadata.namespace": "kvd", "spec.nodeName": "node1"}
-    variables = {each["name"]: fields[each["valueFrom"]["fieldRef"]["fieldPath"]] for each in CONTAINER["env"]}
+    references = (each for each in CONTAINER["env"] if "valueFrom" in each)
+    variables = {each["name"]: fields[each["valueFrom"]["fieldRef"]["fieldPath"]] for each in references}
     return [re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], argument) for argument in CONTAINER["args"]]
 
 
@@ -49,6 +50,16 @@ def test_the_statefulset_matches_the_chart(chart):
     probes = "startupProbe readinessProbe livenessProbe"
     assert_same(CONTAINER, pod["spec"]["containers"][0], f"{probes} image ports resources securityContext")
     assert CONTAINER["image"] == f"kvd:{yaml.safe_load((CHART / 'Chart.yaml').read_text())['appVersion']}"
+
+
+def test_kvctl_logs_in_as_in_the_chart(chart):
+    def login(pod):
+        (container,) = pod["containers"]
+        named_root = [each for each in pod["volumes"] + container["volumeMounts"] if each["name"] == "root"]
+        return named_root, {each["name"]: each["value"] for each in container["env"] if "KVCTL_" in each["name"]}
+
+    assert login(POD["spec"]) == login(chart["StatefulSet", "kvd"]["spec"]["template"]["spec"])
+    assert ("Secret", "kvd-root") in PLAIN
 
 
 def test_the_other_objects_match_the_chart(chart):
@@ -103,3 +114,10 @@ def test_the_monitoring_objects_of_the_chart_fit_the_manifests():
     assert monitor["selector"]["matchLabels"].items() <= KUSTOMIZATION["labels"][0]["pairs"].items()
     assert monitor["endpoints"][0]["port"] in [port["name"] for port in PLAIN["Service", "kvd-peer"]["spec"]["ports"]]
     assert 'job="kvd-peer", namespace="kvd"' in objects["PrometheusRule"]["spec"]["groups"][0]["rules"][0]["expr"]
+
+
+def test_kvd_cannot_recognize_a_new_cluster_without_the_marker(folder):
+    flags = [argument.replace("/var/lib/kvd", str(folder)) for argument in arguments()]
+    command = [BIN / "kvd", *flags, "--kubernetes-namespace=kvd", "--bootstrap-marker=none", "--dry-run"]
+    result = subprocess.run(command, capture_output=True, text=True)
+    assert result.returncode != 0 and "--auth-new-clusters-only requires" in result.stdout + result.stderr

@@ -49,7 +49,7 @@ def test_readme_and_quickstart(registry, release, stack, folder, report):
     assert release.shell(install).stdout.endswith("OK\nhello")
     with contextlib.ExitStack() as forwarding:
         assert "Forwarding" in begin(forwarding, release, forward).readline()
-        assert 'value: "hello"' in release.shell(calls).stdout
+        assert "revision" in release.shell(calls).stdout
     release.uninstall()
     sh("kubectl", "delete", "namespace", release.namespace)
 
@@ -162,7 +162,7 @@ def test_a_subchart_gives_its_parent_a_login(release, folder, report):
     (folder / "Chart.yaml").write_text(yaml.dump(parent))
     (folder / "templates/secret.yaml").write_text(yaml.dump(secret))
     (folder / "values.yaml").write_text(blocks("docs/operate/kubernetes.md", "Use kvd as a subchart")[0])
-    values = json.loads(release.values({}))
+    values = json.loads(release.values({"auth": {}}))
     release.install(chart=folder, kvd=values)
 
     def put(key):

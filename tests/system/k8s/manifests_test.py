@@ -37,9 +37,12 @@ def apply_chart(release, chart, image, *files):
     sh("kubectl", "apply", "-f", "-", stdin=text)
 
 
-def test_manifests_install_and_scale(apply, release, report):
+def test_manifests_install_and_scale(apply, monkeypatch, release, report):
     apply()
     release.ready(3)
+    put_in(release, "kvd-0", "k")
+    expect_refusal(release, "user name is empty", "get", "k", "--user=")
+    monkeypatch.setenv("KVCTL_USER", f"root:{read_secret(release, 'kvd-root')['password']}")
     cluster = release.cluster_id()
     with release.load() as load:
         settle(load)

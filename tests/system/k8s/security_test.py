@@ -9,7 +9,7 @@ import tempfile
 import pytest
 
 from kvdtest.certificates import Authority, call_with_key, key_id
-from kvdtest.chart.helm import template
+from kvdtest.chart.helm import CHART, template
 from kvdtest.environment import BIN
 from kvdtest.k8s.clients import kvctl
 from kvdtest.k8s.commands import await_condition, sh
@@ -37,6 +37,24 @@ from kvdtest.load import Load
 from kvdtest.printed import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "helm"), pytest.mark.xdist_group("k8s")]
+
+
+def test_the_default_requires_authentication(release, report):
+    def check():
+        expect_refusal(release, "user name is empty", "get", "k", "--user=")
+        in_pod(release, "kvd-0", "put", "k", "v")
+        sh(release.helm, "test", "kvd", "-n", release.namespace)
+
+    release.install(auth={})
+    check()
+    # The chart can't know that these pods require authentication.
+    expose = ("--reuse-values", "--set=auth.enabled=true,service.type=NodePort")
+    exposed = sh(release.helm, "upgrade", "kvd", CHART, "-n", release.namespace, *expose, check=False)
+    assert "could expose running pods" in exposed.stderr
+    release.uninstall()
+    release.install(auth={}).ready(3)
+    check()
+    report()
 
 
 def test_the_peer_key_changes(release, report):

@@ -102,7 +102,7 @@ def test_upgrade_without_persistence(baseline, options, release):
         assert release.cluster_id() != lost and not release.restarts()
 
     release.install(**baseline, persistence=ephemeral)
-    release.install(persistence=ephemeral, updateStrategy={"partition": 1})
+    release.install(persistence=ephemeral, updateStrategy={"partition": 1}, auth={})
     await_images(release, old, new, new)
     lose_all_pods(old, new, new)
     sh(release.helm, "rollback", "kvd", "-n", release.namespace, "--wait")
@@ -111,6 +111,17 @@ def test_upgrade_without_persistence(baseline, options, release):
     release.k("set", "image", "statefulset/kvd", f"kvd={new}")  # The new release meets the old chart's settings.
     await_images(release, new, new, new)
     lose_all_pods(new, new, new)
+
+
+@pytest.mark.parametrize("persistent", [True, False])
+def test_upgrade_leaves_authentication_off(baseline, release, report, persistent):
+    values = {"replicaCount": 1, "persistence": {"enabled": persistent, "size": "1Gi"}, "auth": {}}
+    release.install(**baseline, **values)
+    release.install(**values).await_updated(1)
+    in_pod(release, "kvd-0", "put", "anonymous", "v", "--user=")
+    in_pod(release, "kvd-0", "put", "root", "v")
+    sh(release.helm, "test", "kvd", "-n", release.namespace)
+    report()
 
 
 def test_upgrade_with_reused_values(baseline, options, release, report):

@@ -392,7 +392,7 @@ def test_the_password_outlives_the_release(release, report):
 
 def test_apply_twice(release, report):
     secured = {"auth": {"enabled": True}, "tls": {"client": {"generate": True}}}
-    for values in {}, {}, secured, secured:
+    for values in {"auth": {}}, {"auth": {}}, secured, secured:
         text = template(json.loads(release.values(values)), namespace=release.namespace)
         sh("kubectl", "apply", "-f", "-", stdin=text)
         release.await_updated()
@@ -403,7 +403,7 @@ def test_apply_twice(release, report):
 
 def test_helm_test_fails_without_the_bucket(release, report):
     release.install()  # New members would wait for the bucket, because it may have a backup.
-    release.install(backup={"url": "s3://missing/kvd?endpoint=http://127.0.0.1:1"})
+    release.install(backup={"url": "s3://missing/kvd?endpoint=http://127.0.0.1:1", "allowUnencrypted": True})
     tested = sh(release.helm, "test", "kvd", "-n", release.namespace, "--logs", check=False)
     assert tested.returncode != 0 and re.search("(?i)fail.*backup|backup.*fail", tested.stdout), tested.stdout
     report()

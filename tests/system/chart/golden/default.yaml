@@ -200,6 +200,24 @@ data:
   kvd.yaml: |
     log-level: info
     quota-backend-bytes: 0
+---
+# Source: kvd/templates/configmap.yaml
+# The declared users. Changes reach the members within two minutes, without a restart.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kvd-users
+  namespace: default
+  labels:
+    app.kubernetes.io/name: kvd
+    app.kubernetes.io/instance: kvd
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: kvd-0.4.0
+data:
+  users.yaml: |
+    {}
 
 ---
 # Source: kvd/templates/secrets-generated.yaml
@@ -399,8 +417,11 @@ spec:
   template:
     metadata:
       annotations:
-        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp,root
         kvd/settings: |
+          auth-new-clusters-only: true
+          auth-root-password-file: /run/kvd/root/password
+          auth-secret-name: kvd-root
           auth-users-file: /etc/kvd/users.yaml
           auto-compaction-retention: 1h
           bootstrap-on-total-loss: halt
@@ -452,6 +473,12 @@ spec:
               fieldPath: spec.nodeName
         - name: KVD_HELM_CHART
           value: kvd-0.4.0.tgz
+        - name: KVCTL_INSECURE_CREDENTIALS
+          value: "true"
+        - name: KVCTL_USER
+          value: root
+        - name: KVCTL_PASSWORD_FILE
+          value: /run/kvd/root/password
         image: kvd:0.4.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
@@ -508,6 +535,8 @@ spec:
           readOnly: true
         - mountPath: /run/kvd/users
           name: users
+        - mountPath: /run/kvd/root
+          name: root
       enableServiceLinks: false
       securityContext:
         fsGroup: 65532
@@ -580,6 +609,10 @@ spec:
           defaultMode: 288
           optional: true
           secretName: kvd-users
+      - emptyDir:
+          medium: Memory
+          sizeLimit: 1Mi
+        name: root
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -599,7 +632,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
-  name: kvd-test-9ee349
+  name: kvd-test-88753f
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -639,4 +672,16 @@ spec:
           drop:
           - ALL
         readOnlyRootFilesystem: true
+      env:
+        - {name: KVCTL_USER, value: root}
+        - {name: KVCTL_PASSWORD_FILE, value: /run/kvd/root/password}
+      volumeMounts:
+        - {name: root, mountPath: /run/kvd/root}
+  volumes:
+    - name: root
+      secret:
+        secretName: "kvd-root"
+        defaultMode: 288
+        items:
+          - {key: password, path: password}
 

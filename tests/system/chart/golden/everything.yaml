@@ -487,7 +487,6 @@ spec:
           listen-peer-urls: http://0.0.0.0:2380
           max-txn-ops: 256
           peer-secret-name: kvd-peer
-          restore-bump-revision: 1000000000
           restore-cluster-id: "1e5"
           restore-from: s3://bucket/old
           restore-to-time: "2026-05-04T12:30:00Z"

@@ -161,7 +161,7 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
 }
 
 Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& committed,
-                     std::vector<LeaseChange>& lease_changes) {
+                     uint32_t cluster_version, std::vector<LeaseChange>& lease_changes) {
   const bool wants_reply = committed.wants_reply;
   switch (command.kind) {
     case kvd::internal::PUT: {
@@ -176,7 +176,8 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& 
     case kvd::internal::TXN: {
       ASSIGN_OR_RETURN(auto request, BodyOf<etcdserverpb::TxnRequest>(command));
       if (HasTtlPuts(command)) {
-        RETURN_IF_ERROR(ResolveTtls(batch, committed.entry->index, request, lease_changes));
+        RETURN_IF_ERROR(
+            ResolveTtls(batch, committed.entry->index, cluster_version, request, lease_changes));
       }
       return DoTxn(batch, request, LimitsOf(command), command.over_rate, wants_reply);
     }
@@ -432,7 +433,7 @@ Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Co
   RETURN_IF_ERROR(CheckAlarms(*pending_.maintenance, command));
   switch (traits->part) {
     case kStore:
-      return ExecuteOnStore(batch, command, committed, lease_changes);
+      return ExecuteOnStore(batch, command, committed, pending_.cluster_version, lease_changes);
     case kLeases:
       return DoLeaseCommand(batch, command, committed.entry->position(), pending_.cluster_version,
                             LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),

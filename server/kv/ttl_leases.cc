@@ -98,17 +98,21 @@ bool HasTtlPuts(const CommandView& command) {
          command.kind == kvd::internal::TXN;
 }
 
-absl::Status ResolveTtls(Batch& batch, Index index, etcdserverpb::TxnRequest& request,
-                         std::vector<LeaseChange>& changes) {
+absl::Status ResolveTtls(Batch& batch, Index index, uint32_t cluster_version,
+                         etcdserverpb::TxnRequest& request, std::vector<LeaseChange>& changes) {
   for (auto* ops : {request.mutable_success(), request.mutable_failure()}) {
     for (etcdserverpb::RequestOp& op : *ops) {
       if (op.has_request_txn()) {
-        RETURN_IF_ERROR(ResolveTtls(batch, index, *op.mutable_request_txn(), changes));
+        RETURN_IF_ERROR(
+            ResolveTtls(batch, index, cluster_version, *op.mutable_request_txn(), changes));
       }
       if (!op.has_request_put()) continue;
       etcdserverpb::PutRequest& put = *op.mutable_request_put();
-      // Unlike in etcd, ignore_lease is allowed for a missing key, and then has no effect.
-      if (put.ignore_lease() && batch.Get(put.key()) == nullptr) put.set_ignore_lease(false);
+      // kvd 0.4.0 creates a missing key without a lease, and all members must do the same.
+      if (cluster_version < kStrictKeepTtlVersion && put.ignore_lease() &&
+          batch.Get(put.key()) == nullptr) {
+        put.set_ignore_lease(false);
+      }
       const int64_t ttl = put.lease();  // In a TTL put, the lease field holds the TTL.
       if (ttl < 0 || ttl > kKeyTtlMax) {
         return InvalidArgument("the TTL must be between 1 and {} seconds", kKeyTtlMax);

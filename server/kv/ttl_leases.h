@@ -38,6 +38,9 @@ namespace kv {
 
 inline constexpr uint32_t kTtlLeaseVersion = 4;     // The cluster version that TTL puts need.
 inline constexpr int64_t kKeyTtlMax = 315'360'000;  // Ten years, in seconds.
+// From this cluster version on, `ignore_lease` in a command with TTL puts fails if the key is
+// missing, as it does in other commands.
+inline constexpr uint32_t kStrictKeepTtlVersion = 5;
 // The Lease::owner of all TTL leases.
 inline constexpr std::string_view kTtlLeaseOwner = "(keys with a TTL)";
 // When a TTL lease expires, the deletion of its keys is split into revisions of about this many
@@ -71,7 +74,7 @@ bool HasTtlPuts(const CommandView& command);
 // Turns a request with TTL puts into an ordinary transaction, by replacing each TTL with the ID of
 // an open lease. New leases are granted at log index `index` and appended to `changes`. Those
 // leases stay even if the transaction then fails, and later puts use them.
-absl::Status ResolveTtls(Batch& batch, Index index, etcdserverpb::TxnRequest& request,
-                         std::vector<LeaseChange>& changes);
+absl::Status ResolveTtls(Batch& batch, Index index, uint32_t cluster_version,
+                         etcdserverpb::TxnRequest& request, std::vector<LeaseChange>& changes);
 
 }  // namespace kv

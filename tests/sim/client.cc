@@ -627,6 +627,11 @@ Request Workload::DrawNative() {
     }
     write.then.push_back(std::move(part));
   }
+  // In a batch that also sets a TTL, keep_ttl depends on the cluster version, which the model
+  // lacks.
+  if (std::ranges::any_of(write.then, [](const Request& part) { return part.ttl > 0; })) {
+    for (Request& part : write.then) part.keeps_lease = false;
+  }
   return write;
 }
 

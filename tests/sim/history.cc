@@ -122,6 +122,7 @@ std::string Describe(const Request& request) {
 std::string Describe(const Answer& answer) {
   if (answer.refusal == Refusal::kCompacted) return "compacted";
   if (answer.refusal == Refusal::kFuture) return "future revision";
+  if (answer.refusal == Refusal::kKeyNotFound) return "no such key";
   if (answer.refusal == Refusal::kLeaseNotFound) return "no such lease";
   if (answer.refusal == Refusal::kLeaseExists) return "lease already exists";
   if (answer.refusal == Refusal::kNoSpace) return "no space";
@@ -249,6 +250,7 @@ Refusal Model::CheckRanges(const std::vector<Request>& requests) const {
     if (request.kind == Kind::kPut && request.lease != 0 && !leases_.contains(request.lease)) {
       return Refusal::kLeaseNotFound;
     }
+    if (request.keeps_lease && Current(request.key) == nullptr) return Refusal::kKeyNotFound;
     if (request.kind != Kind::kRange || request.revision == 0) continue;
     if (request.revision > revision_) return Refusal::kFuture;
     if (request.revision < compacted_) return Refusal::kCompacted;

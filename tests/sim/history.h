@@ -110,6 +110,7 @@ enum class Refusal : uint8_t {
   kNone,
   kCompacted,
   kFuture,
+  kKeyNotFound,
   kLeaseNotFound,
   kLeaseExists,
   kNoSpace,

@@ -128,8 +128,8 @@ bool IsFailedCondition(const Request& request, const absl::Status& status) {
 
 // Whether the error promises that nothing was applied, and says nothing about the keys.
 bool IsNotApplied(const Request& request, const absl::Status& status) {
-  const bool needs_upgrade = std::ranges::any_of(
-      request.then, [](const Request& part) { return part.ttl > 0 || part.keeps_lease; });
+  const bool needs_upgrade =
+      std::ranges::any_of(request.then, [](const Request& part) { return part.ttl > 0; });
   return absl::IsUnavailable(status) || absl::IsResourceExhausted(status) ||
          absl::IsDataLoss(status) || IsDiskError(status) ||
          (needs_upgrade && absl::IsFailedPrecondition(status));
@@ -214,6 +214,8 @@ void DecodeNative(const absl::Status& status, const std::string& response, Opera
     operation.answer = DecodeNativeResponse(response, operation);
   } else if (IsFailedCondition(request, status) || (reads_one_key && absl::IsNotFound(status))) {
     operation.answer = {};
+  } else if (absl::IsNotFound(status) && std::ranges::any_of(request.then, &Request::keeps_lease)) {
+    operation.answer = {.refusal = Refusal::kKeyNotFound};
   } else if (absl::IsOutOfRange(status) && request.revision != 0) {
     const bool compacted = absl::StrContains(status.message(), "compacted");
     operation.answer.refusal = compacted ? Refusal::kCompacted : Refusal::kFuture;

@@ -12,6 +12,7 @@
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/commands/single_key.h"
+#include "proto/etcd/errors.h"
 #include "proto/kvd/v1/kv.pb.h"
 
 namespace kv::kvctl {
@@ -27,18 +28,17 @@ struct PutExtras {
   std::optional<int64_t> if_mod_revision = {};
 };
 
-// Tries to send a put with a TTL option through kvd's own API, which needs only one request.
+// Tries to send a put with a TTL through kvd's own API, which needs only one request.
 // Returns the exit code, or nullopt if nothing was written and the caller should use the etcd API.
 std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& put,
                                 const PutExtras& extras) {
   if (CalledAsEtcd() || put.prev_kv() || put.ignore_value()) return std::nullopt;
-  if (!extras.ttl_seconds && !extras.keep_ttl) return std::nullopt;
+  if (!extras.ttl_seconds) return std::nullopt;
   kvd::v1::PutWithTtlRequest request;
   request.set_key(put.key());
   request.set_value(put.value());
   if (extras.if_mod_revision) request.set_if_mod_revision(*extras.if_mod_revision);
-  if (extras.ttl_seconds) request.set_ttl_seconds(*extras.ttl_seconds);
-  if (extras.keep_ttl) request.set_keep_ttl(true);
+  request.set_ttl_seconds(*extras.ttl_seconds);
   const auto answer = session.Call(kNativePutWithTtl, request);
   // Fall back to the etcd API if the server lacks this method, the put's condition failed, the
   // cluster isn't fully upgraded, or this member can't take writes. On that path, the client
@@ -55,24 +55,6 @@ std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& pu
   return kOk;
 }
 
-// Builds the transaction for a put that has a condition or keeps its TTL.
-pb::TxnRequest PutAsTxn(const pb::PutRequest& put, const PutExtras& extras) {
-  const int64_t expected = extras.if_mod_revision.value_or(0);
-  pb::TxnRequest txn = IfModRevision(put.key(), expected);
-  pb::PutRequest& if_expected = *txn.add_success()->mutable_request_put();
-  if_expected = put;
-  // ignore_lease fails on a missing key, so set it only in a branch where the key exists.
-  if (extras.keep_ttl && expected != 0) if_expected.set_ignore_lease(true);
-  // With --keep-ttl alone, the compare only tests whether the key is missing. If the key exists,
-  // the failure branch writes it and keeps its lease.
-  if (!extras.if_mod_revision) {
-    pb::PutRequest& if_exists = *txn.mutable_failure(0)->mutable_request_put();
-    if_exists = put;
-    if_exists.set_ignore_lease(true);
-  }
-  return txn;
-}
-
 struct PutResult {
   int code;
   client::WriteOutcome outcome;
@@ -81,10 +63,12 @@ struct PutResult {
 // Sends the put through the etcd API, and prints the response or the error.
 PutResult SendEtcdPut(const Session& session, const pb::PutRequest& put, const PutExtras& extras) {
   pb::PutResponse shown;
-  if (extras.if_mod_revision || extras.keep_ttl) {
-    const auto answer = session.Call(client::kTxn, PutAsTxn(put, extras));
+  if (extras.if_mod_revision) {
+    pb::TxnRequest txn = IfModRevision(put.key(), *extras.if_mod_revision);
+    *txn.add_success()->mutable_request_put() = put;
+    const auto answer = session.Call(client::kTxn, txn);
     if (!answer.ok()) return {Fail(answer), answer.outcome};
-    if (extras.if_mod_revision && !answer.response.succeeded()) {
+    if (!answer.response.succeeded()) {
       return {FailConflict(put.key(), *extras.if_mod_revision, answer.response),
               client::WriteOutcome::kNotDone};
     }
@@ -92,6 +76,12 @@ PutResult SendEtcdPut(const Session& session, const pb::PutRequest& put, const P
     *shown.mutable_header() = answer.response.header();
   } else {
     const auto answer = session.Call(client::kPut, put);
+    if (extras.keep_ttl && Message(answer.status) == api::Error::kKeyNotFound.text) {
+      return {Fail(kKeyNotFound, fmt::format("key {} not found, so it has no TTL to keep; to "
+                                             "create it, use --ttl instead of --keep-ttl",
+                                             GoQuoted(put.key()))),
+              client::WriteOutcome::kNotDone};
+    }
     if (!answer.ok()) return {Fail(answer), answer.outcome};
     shown = answer.response;
   }
@@ -149,6 +139,10 @@ Outcome RunPut(const PutArguments& arguments, const PutExtras& extras) {
   if (extras.keep_ttl && (names_lease || extras.ttl_seconds)) {
     return InvalidArgument("--keep-ttl cannot be combined with --ttl, --lease or --ignore-lease");
   }
+  if (extras.keep_ttl && extras.if_mod_revision == 0) {
+    return InvalidArgument("--keep-ttl needs an existing key; to create one, use --ttl instead");
+  }
+  if (extras.keep_ttl) put.set_ignore_lease(true);
   if (LacksValue(arguments)) {
     ASSIGN_OR_RETURN(*put.mutable_value(), ValueFromStdin());
   }
@@ -171,7 +165,8 @@ Outcome PutAsEtcdctl(const EtcdctlPutArguments& arguments) {
 struct PutCommandArguments : PutArguments {
   std::optional<std::string> ttl =
       Bind(&ttl, "ttl", "delete the key after this time, such as 30s, 5m or 7d (default unit: s)");
-  bool keep_ttl = Bind(&keep_ttl, "keep-ttl", "keep the key's current expiry, if it has one");
+  bool keep_ttl =
+      Bind(&keep_ttl, "keep-ttl", "keep the key's expiry; fail if the key doesn't exist");
   bool if_absent = Bind(&if_absent, "if-absent", "write only if the key doesn't exist");
   std::optional<int64_t> if_mod_revision =
       Bind(&if_mod_revision, "if-mod-revision",

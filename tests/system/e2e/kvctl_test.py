@@ -596,6 +596,9 @@ def test_conditions_and_ttls(session):
     assert 300 < int(session.out("ttl", "/cas/k")) < 660
     assert session.out("txn", stdin='value("/cas/k") = "2"\n\n\n\n', code=9) == "FAILURE\n"
 
+    assert "--ttl" in session.run_kvctl("put", "/cas/new", "1", "--keep-ttl", code=8).stderr
+    session.run_kvctl("put", "/cas/new", "1", "--keep-ttl", "--if-absent", code=128)
+    session.run_kvctl("put", "/cas/new", "1", "--if-absent")
     revision = session.objects("put", "/cas/new", "1", "--keep-ttl")[0]["header"]["revision"]
     assert session.out("ttl", "/cas/new") == "never\n"
     assert session.out("del", "/cas/new", f"--if-mod-revision={revision}") == "1\n"

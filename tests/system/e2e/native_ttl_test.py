@@ -6,6 +6,7 @@ from kvdtest.cluster import await_condition
 from kvdtest.users import DENIED, READWRITE, Client
 
 GRPC_DEFAULT_MESSAGE_BYTES = 4 << 20
+NOT_FOUND = "5"
 
 
 def put(client, key, ttl):
@@ -27,6 +28,24 @@ def test_a_key_expires_after_its_ttl_while_other_puts_continue(new_cluster):
     await_condition("the key to expire", expired)
     assert time.monotonic() - sent >= 1
     await_condition("the leases to end", lambda: not clients[0].do("Lease/LeaseLeases").leases)
+
+
+def test_keep_ttl_does_not_bring_back_an_expired_key(new_cluster):
+    client = Client(new_cluster(1).start().members[0])
+    put(client, "gone", 1)
+    lease = put(client, "live", 1000)
+    await_condition("the key to expire", lambda: not client.do("KV/Range", key="gone").kvs)
+    gone, live = ({"key": key, "keep_ttl": True} for key in ("gone", "live"))
+    others = [{"put": {"key": "new"}}], [{"put": {"key": "new", "ttl_seconds": 1000}}]
+    batches = [("Batch", {"writes": [*writes, {"put": gone}]}) for writes in others]
+    for method, request in ("PutWithTtl", gone), *batches:
+        with client.open(f"/kvd.v1.KV/{method}", request) as call:
+            assert "ttl_seconds" in str(call.read_answer())
+            assert call.headers["grpc-status"] == NOT_FOUND
+    assert not client.do("/kvd.v1.KV/BatchGet", keys=["gone", "new"]).pairs
+    for writes in others:
+        client.do("/kvd.v1.KV/Batch", writes=[*writes, {"put": live}])
+        assert client.do("KV/Range", key="live").kvs[0].lease == lease
 
 
 def test_users_share_a_lease_but_cannot_disturb_each_other(new_cluster):

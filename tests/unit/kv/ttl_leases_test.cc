@@ -113,6 +113,14 @@ TEST_CASE("a put can keep or drop a TTL") {
   CHECK(machine.Put("a", 0).id == 0);
 }
 
+TEST_CASE("keeping the TTL of a missing key fails once all members agree on that") {
+  TtlMachine machine(kStrictKeepTtlVersion);
+  CHECK_FALSE(machine.Run(TtlMachine::PutCommand("missing", 0, /*keep_ttl=*/true)).ok());
+  CHECK(machine.keys() == 0);
+  const Lease lease = machine.Put("a", 30);
+  CHECK(machine.Put("a", 0, /*keep_ttl=*/true) == lease);
+}
+
 TEST_CASE("the lessor starts a TTL after the window, and never renews it") {
   TtlMachine machine;
   const Lease first = machine.Put("a", 86'400);

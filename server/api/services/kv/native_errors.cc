@@ -22,6 +22,9 @@ constexpr std::string_view kBadToken = "the token is invalid or has expired; aut
 
 constexpr auto kNativeErrors = std::to_array<NativeError>({
     {Error::kEmptyKey.text, Error::Code::kInvalidArgument, "the key must not be empty"},
+    {Error::kKeyNotFound.text, Error::Code::kNotFound,
+     "keep_ttl needs an existing key, but the key has expired or does not exist; nothing was "
+     "changed; set ttl_seconds to create it"},
     {"a request to ", Error::Code::kInvalidArgument},
     {"the headers of the request are larger", Error::Code::kInvalidArgument},
     {Error::kUserEmpty.text, Error::Code::kUnauthenticated,

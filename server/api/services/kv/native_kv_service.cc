@@ -231,9 +231,9 @@ void NativeKvService::Commit(const Call& call, TxnRequest txn, Done<TxnResponse>
     if (!response.succeeded()) return ConditionFailed(conditions, response);
     return response;
   };
-  const bool has_ttls = std::any_of(txn.success().begin(), txn.success().end(), [](const auto& op) {
-    return op.request_put().lease() != 0 || op.request_put().ignore_lease();
-  });
+  // keep_ttl alone is the same as etcd's ignore_lease, so it needs no special command.
+  const bool has_ttls = std::ranges::any_of(
+      txn.success(), [](const auto& op) { return op.request_put().lease() != 0; });
   Done<Encoded<TxnResponse>> checked = Converted<TxnResponse>(std::move(done), std::move(check));
   if (has_ttls) return parts_.kv.TxnWithTtls(call, Receive(std::move(txn)), std::move(checked));
   parts_.kv.Txn(call, Receive(std::move(txn)), std::move(checked));

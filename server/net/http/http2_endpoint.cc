@@ -112,7 +112,8 @@ struct Http2Endpoint::Callbacks {
     if (frame->hd.type == NGHTTP2_SETTINGS && !self.flooded_) self.owner_->OnSettings();
     if (frame->hd.type == NGHTTP2_PING && (frame->hd.flags & NGHTTP2_FLAG_ACK) == 0 &&
         !self.flood_guard_.AllowPing(self.options_.ping_interval_min, self.now_)) {
-      self.RejectFlood("too_many_pings");
+      // Clients ping less often only after this code and text. OnFlood resets their calls first.
+      self.RejectFlood(NGHTTP2_ENHANCE_YOUR_CALM, kTooManyPings);
     }
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     self.in_headers_ = false;
@@ -145,6 +146,13 @@ struct Http2Endpoint::Callbacks {
     return 0;
   }
   static int OnFrameSent(nghttp2_session* session, const nghttp2_frame* frame, void* data) {
+    if (frame->hd.type == NGHTTP2_GOAWAY && !Self(data).flooded_ &&
+        frame->goaway.error_code == NGHTTP2_ENHANCE_YOUR_CALM) {
+      // One of nghttp2's own limits was hit, and calls may be open (see RejectFlood). nghttp2 has
+      // no option for the code, so replace its last byte in the frame that Put has just appended.
+      std::string& output = *Self(data).output_;
+      output[output.size() - frame->goaway.opaque_data_len - 1] = NGHTTP2_PROTOCOL_ERROR;
+    }
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     Self(data).flood_guard_.OnResponse();
     Http2Stream* stream = EndsStream(*frame) ? Self(data).Find(frame->hd.stream_id) : nullptr;
@@ -262,7 +270,7 @@ Http2Endpoint::Http2Endpoint(Owner* owner, const Options& options)
 bool Http2Endpoint::Receive(std::string_view bytes, absl::Duration now) {
   now_ = now;
   if (!options_.is_client && !flood_guard_.AllowFrames(bytes, open_requests_, now)) {
-    RejectFlood("too many resets or control frames");
+    RejectFlood(NGHTTP2_PROTOCOL_ERROR, "too many resets or control frames");
   }
   if (flooded_) return true;
   // Fails if the bytes are not HTTP/2, or if nghttp2 itself detects a flood.
@@ -403,11 +411,11 @@ void Http2Endpoint::GoAway(uint32_t code, std::string_view reason) {
                         reinterpret_cast<const uint8_t*>(reason.data()), reason.size());
 }
 
-void Http2Endpoint::RejectFlood(std::string_view reason) {
+void Http2Endpoint::RejectFlood(uint32_t code, std::string_view reason) {
   if (flooded_) return;
   flooded_ = true;
-  GoAway(NGHTTP2_ENHANCE_YOUR_CALM, reason);
   owner_->OnFlood(reason);
+  GoAway(code, reason);
 }
 
 size_t Http2Endpoint::bytes() const {

@@ -59,6 +59,8 @@ class Http2Endpoint {
     size_t size() const { return message->size() + tail.size(); }
   };
 
+  static constexpr std::string_view kTooManyPings = "too_many_pings";  // A reason for OnFlood.
+
   // Callbacks from Receive, FillOutput and RejectFlood. They may call the endpoint's other methods.
   class Owner {
    public:
@@ -119,7 +121,9 @@ class Http2Endpoint {
   void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
   // Sends GOAWAY, so that the other end opens no more streams.
   void GoAway(uint32_t code = NGHTTP2_NO_ERROR, std::string_view reason = {});
-  void RejectFlood(std::string_view reason);  // Sends GOAWAY with the reason, and calls OnFlood.
+  // Calls OnFlood, and then sends GOAWAY. Some gRPC libraries fail the open calls with a status
+  // that depends on `code`, so it must not be one that they report as "had no effect".
+  void RejectFlood(uint32_t code, std::string_view reason);
 
   bool flooded() const { return flooded_; }
   bool expects_input() const { return nghttp2_session_want_read(session_) != 0; }

@@ -62,6 +62,14 @@ void Http2Session::OnFlood(std::string_view reason) {
   if (reason != kOutOfMemoryReason) {
     connection_->ReportRejection("pings, resets and similar frames");
   }
+  if (reason == Http2Endpoint::kTooManyPings) {
+    // Libraries report ENHANCE_YOUR_CALM as RESOURCE_EXHAUSTED, which would mean "not applied". So
+    // first end every call that could be a write, which is any but an established stream.
+    for (const auto& call : calls_) {
+      const bool is_stream = call->headers_sent_ && !call->ended_;
+      if (call->open_ && !is_stream) endpoint_.Reset(*call, /*resumable=*/true);
+    }
+  }
   draining_ = true;
   connection_->CloseAt(loop_->now() + kFloodCloseTimeout);
   OnClose();
@@ -91,7 +99,7 @@ CallSession::Unsent Http2Session::Tick() {
 
 bool Http2Session::Shed() {
   if (endpoint_.flooded()) return false;
-  if (!CallSession::Shed()) endpoint_.RejectFlood(kOutOfMemoryReason);
+  if (!CallSession::Shed()) endpoint_.RejectFlood(NGHTTP2_NO_ERROR, kOutOfMemoryReason);
   return true;
 }
 

@@ -652,8 +652,8 @@ TEST_CASE("a flood closes its own connection only") {
     empty += Frame(NGHTTP2_DATA, 0, 1, "");
     unknown += Frame(0xEE, 0, 0, "");
   }
-  CHECK(flood(settings) == NGHTTP2_ENHANCE_YOUR_CALM);
-  CHECK(flood(unknown) == NGHTTP2_ENHANCE_YOUR_CALM);
+  CHECK(flood(settings) == NGHTTP2_PROTOCOL_ERROR);
+  CHECK(flood(unknown) == NGHTTP2_PROTOCOL_ERROR);
   CHECK(flood(empty) != NGHTTP2_NO_ERROR);
   {
     Http2Client client(port.port());
@@ -662,7 +662,7 @@ TEST_CASE("a flood closes its own connection only") {
       if (!client.Send(Headers(stream, CallHeaders("/t/Pour")) + Reset(stream))) break;
     }
     client.Drain();
-    CHECK(client.goaway == NGHTTP2_ENHANCE_YOUR_CALM);
+    CHECK(client.goaway == NGHTTP2_PROTOCOL_ERROR);
   }
   {
     // Each change of the initial window size changes the windows of all streams.
@@ -675,7 +675,7 @@ TEST_CASE("a flood closes its own connection only") {
       if (!client.Send(Frame(NGHTTP2_SETTINGS, 0, 0, size))) break;
     }
     client.Drain();
-    CHECK(client.goaway == NGHTTP2_ENHANCE_YOUR_CALM);
+    CHECK(client.goaway == NGHTTP2_PROTOCOL_ERROR);
   }
   {
     Http2Client client(port.port());

@@ -36,23 +36,34 @@ constexpr size_t kRevertBytesAtOnce = 512 << 10;
 constexpr absl::Duration kRateLimitRetryDelay = absl::Milliseconds(100);
 
 // What revert does with a key. kRestore recreates a deleted key, kReset gives a changed key its old
-// value, and kDelete removes a key that didn't exist then. kLeaseGone and kChangedMeanwhile are
-// reasons to skip the key.
-enum Action : size_t { kRestore, kReset, kDelete, kLeaseGone, kChangedMeanwhile, kActions };
-constexpr std::array<const char*, kActions> kActionNames = {"restore", "reset", "delete",
-                                                            "lease_gone", "changed_meanwhile"};
+// value, and kDelete removes a key that didn't exist then. The others are reasons to skip the
+// key.
+enum Action : size_t {
+  kRestore,
+  kReset,
+  kDelete,
+  kLeaseGone,
+  kChangedMeanwhile,
+  kTooLarge,
+  kActions
+};
+constexpr std::array<const char*, kActions> kActionNames = {
+    "restore", "reset", "delete", "lease_gone", "changed_meanwhile", "too_large"};
 
 // Counts keys by action.
 class Tally {
  public:
   int64_t& operator[](Action action) { return keys_[action]; }
   int64_t written() const { return keys_[kRestore] + keys_[kReset] + keys_[kDelete]; }
-  int64_t left_alone() const { return keys_[kLeaseGone] + keys_[kChangedMeanwhile]; }
+  int64_t left_alone() const {
+    return keys_[kLeaseGone] + keys_[kChangedMeanwhile] + keys_[kTooLarge];
+  }
   int64_t total() const { return written() + left_alone(); }
 
   JsonFields Fields() const {
     JsonFields fields;
     for (size_t action = 0; action < kActions; ++action) {
+      if (action == kTooLarge && keys_[action] == 0) continue;  // A plan can't know this number.
       fields.emplace_back(kActionNames[action], keys_[action]);
     }
     return fields;
@@ -259,7 +270,7 @@ class Revert {
     }
     PrintResult(arguments_, text + ".\n", done_.Fields());
     if (done_.written() > 0) PrintUndo(session_, arguments_, latest_revision_);
-    if (status.ok()) return done_.left_alone() == 0 && !raced_ ? kOk : kError;
+    if (status.ok()) return done_.left_alone() == 0 ? kOk : kError;
     return Fail(kError,
                 fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
   }
@@ -383,9 +394,6 @@ class Revert {
     const absl::Status& status = answer.status;
     do {
       answer = session_.Call(client::kTxn, request);
-      if (writes.size() == 1 && writes[0].action != kDelete && IsTooLarge(status)) {
-        answer = PutWithoutGuard(writes[0]);
-      }
       if (IsRateLimited(status)) absl::SleepFor(kRateLimitRetryDelay);
     } while (IsRateLimited(status) && writes.size() == 1 && !Interrupted());
     // If the batch exceeds a limit or a lease has just expired, retry each half separately.
@@ -398,6 +406,13 @@ class Revert {
     // NotFound means that a lease is gone. Larger batches were split above, so there is one write.
     if (absl::IsNotFound(status)) {
       LeaveAlone(writes[0], kLeaseGone, "its lease no longer exists");
+      return absl::OkStatus();
+    }
+    if (IsTooLarge(status)) {
+      LeaveAlone(writes[0], kTooLarge,
+                 "its old value is too large for a conditional write, so it could overwrite a "
+                 "concurrent change; raise the members' --max-request-bytes and run the command "
+                 "again, or write the value yourself");
       return absl::OkStatus();
     }
     if (absl::IsResourceExhausted(status) && answer.outcome == client::WriteOutcome::kNotDone) {
@@ -423,32 +438,6 @@ class Revert {
     return Message(status) == api::Error::kRequestTooLarge.text;
   }
 
-  // Writes a value that is too large to fit in one request together with its compare. It runs the
-  // compare on its own, then does a plain put, and warns if another client wrote the key in
-  // between. The result looks like the response to the transaction that it replaces.
-  client::CallResult<pb::TxnResponse> PutWithoutGuard(const GuardedWrite& write) {
-    pb::TxnRequest check;
-    *check.add_success()->mutable_request_txn()->mutable_compare() = write.txn.compare();
-    client::CallResult<pb::TxnResponse> checked = session_.Call(client::kTxn, check);
-    const auto& results = checked.response.responses();
-    if (results.empty() || !results[0].response_txn().succeeded()) return checked;
-    const auto put = session_.Call(client::kPut, write.txn.success(0).request_put());
-    if (!put.ok()) return {.status = put.status, .outcome = put.outcome, .endpoint = put.endpoint};
-    pb::RangeRequest before = client::RequestFor({write.key()});
-    before.set_revision(put.response.header().revision() - 1);
-    before.set_keys_only(true);
-    const auto read = session_.Call(client::kRange, before);
-    const int64_t replaced = read.response.kvs().empty() ? 0 : read.response.kvs(0).mod_revision();
-    if (!read.ok() || replaced != write.txn.compare(0).mod_revision()) {
-      raced_ = true;
-      Warn(
-          fmt::format("another client may have changed {} just before it was reverted; see its "
-                      "revision {}",
-                      GoQuoted(write.key()), before.revision()));
-    }
-    return checked;
-  }
-
   void LeaveAlone(const GuardedWrite& write, Action action, std::string_view why) {
     ++done_[action];
     Warn(fmt::format("skipped {} because {}", GoQuoted(write.key()), why));
@@ -466,7 +455,6 @@ class Revert {
   std::map<int64_t, bool> lease_exists_ = {{0, true}};  // A cache by lease ID. 0 is "no lease".
   Tally planned_;
   Tally done_;
-  bool raced_ = false;  // A put may have overwritten the change of another client.
   std::vector<GuardedWrite> batch_;
   size_t batch_bytes_ = 0;
 };
@@ -505,28 +493,28 @@ void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t 
 }
 
 Command RevertCommand() {
-  return {
-      .name = "revert",
-      .summary = "Revert keys to their state at an earlier revision",
-      .arguments = "<key> [range_end]",
-      .text =
-          "Restores deleted keys, resets modified keys and deletes keys created since the\n"
-          "revision, using ordinary writes in several transactions. If a key is modified\n"
-          "concurrently or its lease no longer exists, kvctl skips it and exits with code 1.\n\n"
-          "In a terminal, kvctl asks for confirmation before it changes more than 100 keys,\n"
-          "and before it resets or deletes keys in a range. Use --dry-run to review all the\n"
-          "changes first.\n\n"
-          "To undo a deletion, find its revision with `kvctl history KEY` and revert to the\n"
-          "revision before it. Add --only-missing to keep everything written since.\n\n"
-          "If the revision has been compacted, use --from-backup to read the old keys from a\n"
-          "continuous backup. Find the revision with `kvctl backup history`, or use --to-time\n"
-          "instead of --rev.\n\n"
-          "Examples:\n"
-          "  kvctl revert greeting --rev 1000\n"
-          "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
-          "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
-      .run = WithUsageCheck(RevertKeys),
-      .suggested_for = {"undo", "undelete", "rollback"}};
+  return {.name = "revert",
+          .summary = "Revert keys to their state at an earlier revision",
+          .arguments = "<key> [range_end]",
+          .text =
+              "Restores deleted keys, resets modified keys and deletes keys created since the\n"
+              "revision, using ordinary writes in several transactions. If a key is modified\n"
+              "concurrently, its lease no longer exists, or its old value is too large for a\n"
+              "conditional write, kvctl skips it and exits with code 1.\n\n"
+              "In a terminal, kvctl asks for confirmation before it changes more than 100 keys,\n"
+              "and before it resets or deletes keys in a range. Use --dry-run to review all the\n"
+              "changes first.\n\n"
+              "To undo a deletion, find its revision with `kvctl history KEY` and revert to the\n"
+              "revision before it. Add --only-missing to keep everything written since.\n\n"
+              "If the revision has been compacted, use --from-backup to read the old keys from a\n"
+              "continuous backup. Find the revision with `kvctl backup history`, or use --to-time\n"
+              "instead of --rev.\n\n"
+              "Examples:\n"
+              "  kvctl revert greeting --rev 1000\n"
+              "  kvctl revert /config/ --prefix --rev 1000 --dry-run\n"
+              "  kvctl revert /config/ --prefix --rev 1000 --only-missing --from-backup s3://b/p",
+          .run = WithUsageCheck(RevertKeys),
+          .suggested_for = {"undo", "undelete", "rollback"}};
 }
 
 }  // namespace kv::kvctl

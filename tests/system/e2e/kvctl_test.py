@@ -874,16 +874,23 @@ def test_move_leader_passes_over_an_endpoint_that_is_down(cluster):
     assert cluster.leader() is target
 
 
-def test_revert_and_import_write_the_largest_value_that_the_server_allows(new_cluster):
+def test_revert_skips_the_largest_value_that_the_server_allows_and_import_writes_it(new_cluster):
     limit = 3_000_000
     cluster = new_cluster(1, [f"--max-request-bytes={limit}"]).start()
     client = Client(cluster.members[0])
     sizes = range(limit, 0, -8)
     size = next(size for size in sizes if not isinstance(client.ask("KV/Put", key="k1", value="v" * size), str))
-    revision = client.do("KV/Put", key="k2", value="v").header.revision
+    fits = size - 100  # This leaves room for the condition.
+    revision = client.do("KV/Put", key="k2", value="v" * fits).header.revision
     exported = cluster.folder / "keys.jsonl"
     exported.write_text(cluster.kvctl("export").stdout)
-    for command in ["revert", "k", "--prefix", f"--rev={revision}"], ["import", str(exported)]:
-        cluster.kvctl("del", "k", "--prefix")
-        assert "Warning" not in cluster.kvctl(*command).stderr
-        assert list(map(len, cluster.kvctl("get", "k", "--prefix", "--print-value-only").stdout.split())) == [size, 1]
+
+    def sizes_of_values():
+        return list(map(len, cluster.kvctl("get", "k", "--prefix", "--print-value-only").stdout.split()))
+
+    cluster.kvctl("del", "k", "--prefix")
+    reverted = cluster.kvctl("revert", "k", "--prefix", f"--rev={revision}", check=False)
+    assert reverted.returncode == 1 and re.search('skipped "k1".*--max-request-bytes', reverted.stderr)
+    assert sizes_of_values() == [fits]
+    assert "Warning" not in cluster.kvctl("import", str(exported)).stderr
+    assert sizes_of_values() == [size, fits]

@@ -12,6 +12,7 @@
 #include "client/kvctl/cli/discovery.h"
 #include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 
 namespace kv::kvctl {
@@ -50,6 +51,8 @@ int Run(std::vector<std::string> words) {
     const absl::Status status = AddKvctlVariables(*arguments, Warn);
     if (!status.ok()) return Fail(kError, Text(status));
   }
+  // Session::Open refines these flags, but a command can fail before it gets there.
+  SetCurrentClusterFlags(ClusterFlagsOf(*arguments, arguments->context));
   // Silence gRPC's log unless --debug is set. This must happen before the first connection.
   setenv("GRPC_VERBOSITY", arguments->debug ? "DEBUG" : "NONE", 0);
   ShortenDnsTimeout();

@@ -20,6 +20,7 @@
 #include "client/kvctl/cli/contexts.h"
 #include "client/kvctl/cli/discovery.h"
 #include "client/kvctl/cli/password.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/output/progress_line.h"
 #include "client/kvctl/remote/survey.h"
 #include "proto/error_texts.h"
@@ -165,26 +166,6 @@ std::string ServersNamedIn(const Arguments& arguments) {
   return arguments.Given(&Globals::endpoints) ? arguments.TextOf(&Globals::endpoints) : "";
 }
 
-// Builds the text of Session::command_line(), the start of commands that kvctl suggests.
-std::string CommandLineFor(const Arguments& arguments, const std::string& context) {
-  constexpr std::string_view kLeftOut[] = {
-      "context",        "write-out",      "hex", "yes", "debug", "password",
-      "auth-jwt-token", "command-timeout"};
-  std::string line = "kvctl";
-  // Name the context explicitly, because the current one may change before the command is run.
-  if (!context.empty()) line += " --context=" + ShellQuoted(context);
-  for (const Flag& flag : GlobalFlags()) {
-    const bool names_servers = flag.name == "endpoints" || flag.name.starts_with("discovery-srv");
-    const bool wanted =
-        names_servers ? arguments.Given(flag.field) : arguments.OnCommandLine(flag.field);
-    if (!wanted || std::ranges::count(kLeftOut, flag.name) > 0) continue;
-    const std::string value = arguments.TextOf(flag.field);
-    const size_t end = flag.name == "user" ? value.find(':') : std::string::npos;
-    line += fmt::format(" --{}={}", flag.name, ShellQuoted(value.substr(0, end)));
-  }
-  return line;
-}
-
 bool MayLackLeader(const absl::Status& error) {
   const auto says = [&error](const char* words) {
     return absl::StrContains(error.message(), words);
@@ -200,7 +181,8 @@ std::string Coloured(std::string_view text, Colour colour) {
                      text.substr(end));
 }
 
-void PrintLabelled(std::string_view label, Colour colour, std::string_view text) {
+void PrintLabelled(std::string_view label, Colour colour, std::string_view message) {
+  const std::string text = WithClusterFlags(message);
   FlushOutput().IgnoreError();
   ProgressLine::Clear();
   fmt::print(stderr, "{} {}\n", SupportsColour(STDERR_FILENO) ? Coloured(label, colour) : label,
@@ -433,7 +415,6 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
         flag.name, context.name, Contexts::Path());
   }
   session.context_ = context.name;
-  session.command_line_ = CommandLineFor(given, session.context_);
   if (const std::string servers = ServersNamedIn(given);
       !servers.empty() && !session.context_.empty()) {
     session.context_ += " at " + servers;
@@ -468,6 +449,10 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   options.keepalive_time = arguments.keepalive_time;
   options.keepalive_timeout = arguments.keepalive_timeout;
   RETURN_IF_ERROR(AddUser(arguments, "", options));
+  ClusterFlags flags = ClusterFlagsOf(given, context.name, options.password);
+  session.command_line_ = "kvctl";
+  for (const std::string& flag : flags) session.command_line_ += " " + flag;
+  SetCurrentClusterFlags(std::move(flags));
   // The message begins with etcd's text, because scripts search for that text.
   if (!has_credentials) {
     options.missing_credentials_message =
@@ -549,8 +534,10 @@ std::optional<std::string> Session::WhyNoLeader() const {
   if (!endpoints.any_status || endpoints.leader != 0) return std::nullopt;
   const absl::StatusOr<ClusterSurvey> cluster = CompleteSurvey(quick, endpoints);
   if (!cluster.ok() || cluster->leader != 0 || cluster->voters == 0) return std::nullopt;
+  // Use this session's own flags, because a command may have opened several sessions.
+  const std::string flags = command_line_.substr(std::string_view("kvctl").size());
   if (!std::ranges::all_of(cluster->members, &MemberSurvey::asked)) {
-    return "no leader found: no endpoint knows a leader; see `kvctl status`";
+    return fmt::format("no leader found: no endpoint knows a leader; see `kvctl status{}`", flags);
   }
   const auto answering = std::ranges::count_if(cluster->members, [](const MemberSurvey& member) {
     return member.status && member.error.empty() && !member.status->islearner();
@@ -560,8 +547,8 @@ std::optional<std::string> Session::WhyNoLeader() const {
   // Members are usually down only for a while, so kvctl points to `kvctl status` rather than to a
   // recovery. As etcdctl, it suggests `recover plan` directly if a kvd cluster lacks a quorum.
   const bool suggests_recovery = CalledAsEtcd() && is_kvd && 2 * answering <= cluster->voters;
-  return fmt::format("no leader found: {} of {} members reachable; see `kvctl {}`", answering,
-                     cluster->voters, suggests_recovery ? "recover plan" : "status");
+  return fmt::format("no leader found: {} of {} members reachable; see `kvctl {}{}`", answering,
+                     cluster->voters, suggests_recovery ? "recover plan" : "status", flags);
 }
 
 bool Session::MaySendCredentialsTo(const std::string& endpoint) const {

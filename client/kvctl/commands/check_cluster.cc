@@ -12,6 +12,7 @@
 #include "base/url.h"
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/remote/survey.h"
 #include "client/watcher.h"
@@ -158,7 +159,8 @@ class ClusterCheck {
       CheckReplication();
       CheckBackup();
     }
-    for (const auto& [topic, text] : ProductionAdvice(list_, cluster_.diagnosis)) {
+    for (const auto& [topic, advice] : ProductionAdvice(list_, cluster_.diagnosis)) {
+      const std::string text = WithClusterFlags(advice);
       PrintResult(arguments_, fmt::format("ADVICE: {}: {}\n", topic, text),
                   {{"topic", topic}, {"advice", text}});
     }
@@ -167,13 +169,15 @@ class ClusterCheck {
   }
 
  private:
-  void Report(bool good, const std::string& text) {
+  void Report(bool good, const std::string& finding) {
+    const std::string text = WithClusterFlags(finding);
     passed_ = passed_ && good;
     PrintResult(arguments_, fmt::format("{}: {}\n", good ? "PASS" : "FAIL", text),
                 {{"passed", good}, {"test", text}});
   }
 
-  void Note(const std::string& text) const {
+  void Note(const std::string& note) const {
+    const std::string text = WithClusterFlags(note);
     PrintResult(arguments_, fmt::format("NOTE: {}\n", text), {{"note", text}});
   }
 

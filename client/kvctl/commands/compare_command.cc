@@ -9,6 +9,7 @@
 
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/remote/key_changes.h"
@@ -136,10 +137,12 @@ class Comparison {
 
   // Adds "the first store" or "the second store" to an error.
   template <typename Value>
-  static absl::StatusOr<Value> WithStoreName(size_t store, absl::StatusOr<Value> value) {
+  absl::StatusOr<Value> WithStoreName(size_t store, absl::StatusOr<Value> value) const {
     if (value.ok()) return value;
-    return UnknownError("the {} store: {}", store == 0 ? "first" : "second",
-                        Message(value.status()));
+    if (store == 0) return UnknownError("the first store: {}", Message(value.status()));
+    return UnknownError("the second store: {}",
+                        WithClusterFlags(Message(value.status()),
+                                         {"--endpoints=" + ShellQuoted(arguments_.rest[1])}));
   }
 
   // Returns the revision at which to read each store. That is the newest one they have in common
@@ -218,7 +221,9 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToSecond(const Argumen
   if (first.context().empty()) return first.ConnectWithSameSettings(arguments.rest[1]);
   // Open a new session, so that a password from the saved context (connection profile) is sent only
   // to endpoints that the context lists.
+  ClusterFlags flags_of_first = CurrentClusterFlags();
   ASSIGN_OR_RETURN(const Session second, Session::OpenAt(arguments, arguments.rest[1]));
+  SetCurrentClusterFlags(std::move(flags_of_first));
   return second.Connect();
 }
 

@@ -52,10 +52,13 @@ std::string DescribeConflict(const pb::TxnResponse& response) {
 }
 
 // Reports that the write failed, and tells the user which file still holds the edited text.
-int KeepFile(Exit code, std::string_view what, const std::string& key, const std::string& path) {
-  return Fail(code, fmt::format("{}. Your text is saved in {}. Check the current value with `kvctl "
-                                "get {}`, then write yours with `kvctl put {} < {}`, or edit again",
-                                what, path, ShellQuoted(key), ShellQuoted(key), ShellQuoted(path)));
+int KeepFile(const Session& session, Exit code, std::string_view what, const std::string& key,
+             const std::string& path) {
+  return Fail(
+      code, fmt::format("{0}. Your text is saved in {1}. Check the current value with `{2} get "
+                        "{3}`, then write yours with `{2} put {3} < {4}`, or edit again",
+                        what, path, session.command_line(),
+                        (key.starts_with('-') ? "-- " : "") + ShellQuoted(key), ShellQuoted(path)));
 }
 
 }  // namespace
@@ -91,10 +94,10 @@ Outcome Edit(const Arguments& arguments) {
     return kOk;
   }
   auto answer = session.Call(client::kTxn, PutIfUnchanged(key, before, *value));
-  if (!answer.ok()) return KeepFile(kError, ErrorText(answer), key, *path);
+  if (!answer.ok()) return KeepFile(session, kError, ErrorText(answer), key, *path);
   if (!answer.response.succeeded()) {
     return KeepFile(
-        kConflict,
+        session, kConflict,
         fmt::format("{} was not written: {}", GoQuoted(key), DescribeConflict(answer.response)),
         key, *path);
   }

@@ -4,6 +4,7 @@
 #include <cstdio>
 
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 
 namespace kv::kvctl {
@@ -60,7 +61,7 @@ Outcome ShowHealth(const EndpointArguments& arguments) {
     healthy = false;
     if (session.style().format == Format::kSimple) {
       fmt::print(stderr, "{} is unhealthy: failed to commit proposal: {}\n", health.endpoint,
-                 health.error);
+                 WithClusterFlags(health.error));
     }
   }
   Print(*Show(list, session.style()));
@@ -87,7 +88,8 @@ Outcome ShowAnswers(const EndpointArguments& arguments, const Method& method,
       continue;
     }
     error = ErrorText(answers[i]);
-    fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, endpoints[i], *error);
+    fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, endpoints[i],
+               WithClusterFlags(*error));
   }
   Print(*Show(list, session.style()));
   if (!error) return kOk;

@@ -48,13 +48,14 @@ void ExplainSpace(const Session& session, const std::string& endpoint) {
   Print(
       fmt::format("\n"
                   "kvd reclaims space automatically, so it needs no defragmentation.\n"
-                  "Deleted values may remain on disk until you run `kvctl erase`.\n"
+                  "Deleted values may remain on disk until you run `{0} erase`.\n"
                   "In use: {1}{2}, for keys, values and their old versions.\n"
                   "To recover from NOSPACE, delete keys. To find the largest prefixes, run:\n"
                   "  {0} tree --sizes --depth 2\n"
                   "Then compact the history, which cannot be undone. The latest revision is {3}.\n"
                   "  {0} compaction REVISION --physical\n"
-                  "If --quota-backend-bytes triggered the alarm, finish with `alarm disarm`.\n",
+                  "If --quota-backend-bytes triggered the alarm, finish with:\n"
+                  "  {0} alarm disarm\n",
                   session.command_line(), size(status.dbsizeinuse()),
                   status.dbsizequota() > 0 ? " of " + size(status.dbsizequota()) : "",
                   status.header().revision()));

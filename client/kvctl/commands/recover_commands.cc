@@ -9,6 +9,7 @@
 
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/table.h"
 #include "client/kvctl/recovery/recovery_plan.h"
@@ -50,7 +51,7 @@ std::string PlanText(const RecoverPlanResponse& plan) {
     rows.push_back(
         WithLog({process.name(), process.has_node_status() ? StateOf(status) : "no answer",
                  IdOrDash(status.cluster_id()), IdOrDash(status.member_id())},
-                status.log(), process.error() + WaitReasons(status)));
+                status.log(), WithClusterFlags(process.error() + WaitReasons(status))));
   }
   for (const RecoverPlanResponse::Backup& backup : plan.backups()) {
     rows.push_back(WithLog(
@@ -247,6 +248,8 @@ Outcome ShowPlan(const Arguments& arguments) {
   // Don't print the two binary fields that only 0.3.0 servers can read.
   for (auto& process : *plan.mutable_processes()) process.clear_report();
   for (auto& backup : *plan.mutable_backups()) backup.clear_ancestors();
+  plan.set_verdict(WithClusterFlags(plan.verdict()));
+  for (std::string& step : *plan.mutable_steps()) step = WithClusterFlags(step);
   Print(WantsJson(arguments) ? JsonLineOf(plan) : PlanText(plan));
   return kOk;
 }

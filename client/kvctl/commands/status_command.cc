@@ -7,6 +7,7 @@
 #include <set>
 
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/remote/survey.h"
 
@@ -211,29 +212,14 @@ std::string ClusterFields(const std::vector<Row>& rows) {
   return out;
 }
 
-// Adds this session's connection flags to the kvctl commands that `advice` suggests, so that a
-// pasted command reaches the same cluster.
-std::string WithSessionFlags(const Session& session, std::string advice) {
-  const std::string flags = session.command_line().substr(std::string_view("kvctl").size());
-  for (const char* command :
-       {"`kvctl compaction", "`kvctl alarm disarm", "`kvctl member remove", "`kvctl member add",
-        "`kvctl member promote", "`kvctl export", "`kvctl snapshot save", "`kvctl tree",
-        "`kvctl top --by", "`kvctl endpoint hashkv"}) {
-    const size_t begin = advice.find(command);
-    const size_t end = begin == std::string::npos ? begin : advice.find('`', begin + 1);
-    if (end != std::string::npos) advice.insert(end, flags);
-  }
-  return advice;
-}
-
-void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse& status,
-                   const ClusterSurvey& cluster) {
+void PrintProblems(const kvd::v1::ClusterStatusResponse& status, const ClusterSurvey& cluster) {
   std::set<std::string> printed;
   for (const kvd::v1::Problem& problem : status.problems()) {
     const bool critical = problem.severity() == kvd::v1::Problem::CRITICAL;
-    fmt::print(stderr, "{}: {}\n", critical ? "Critical" : "Warning", problem.summary());
+    fmt::print(stderr, "{}: {}\n", critical ? "Critical" : "Warning",
+               WithClusterFlags(problem.summary()));
     if (!problem.next_step().empty()) {
-      fmt::print(stderr, "  {}\n", WithSessionFlags(session, problem.next_step()));
+      fmt::print(stderr, "  {}\n", WithClusterFlags(problem.next_step()));
     }
     printed.insert(problem.summary());
   }
@@ -242,7 +228,8 @@ void PrintProblems(const Session& session, const kvd::v1::ClusterStatusResponse&
   for (const MemberSurvey& line : cluster.members) {
     for (const std::string& warning : line.warnings) {
       const std::string summary = fmt::format("{}: {}", line.name, warning);
-      if (!printed.contains(summary)) fmt::print(stderr, "Warning: {}\n", summary);
+      if (printed.contains(summary)) continue;
+      fmt::print(stderr, "Warning: {}\n", WithClusterFlags(summary));
     }
   }
 }
@@ -313,11 +300,11 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
       Print(BackupLine(diagnosis) + RepairLines(diagnosis) + UpgradeLine(diagnosis.upgrade()));
       Print(HealthStatsTable(diagnosis, session.style()));
       if (diagnosis.events().empty()) break;
-      Print("\nRecent events (`kvctl events` lists all):\n" +
-            EventLines(diagnosis, kEventsInStatus));
+      Print(WithClusterFlags("\nRecent events (`kvctl events` lists all):\n" +
+                             EventLines(diagnosis, kEventsInStatus)));
   }
   FlushOutput().IgnoreError();
-  PrintProblems(session, diagnosis, cluster);
+  PrintProblems(diagnosis, cluster);
   return JudgeHealth(cluster, diagnosis, healthy);
 }
 
@@ -332,7 +319,7 @@ Outcome ShowEvents(const Arguments& arguments) {
   if (WantsJson(arguments)) {
     for (const kvd::v1::ClusterEvent& event : status.events()) Print(JsonLineOf(event));
   } else {
-    Print(EventLines(status));
+    Print(WithClusterFlags(EventLines(status)));
   }
   return kOk;
 }

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/pages.h"
 
@@ -56,8 +57,8 @@ void PrintDiff(const std::string& before, const std::string& after, size_t margi
   for (size_t i = 0; i < lines.size(); ++i) {
     // If only one line is left, print it, because the note would take up a line too.
     if (i == lines_max && i + 1 < lines.size()) {
-      return Print(fmt::format("{}  ({} more lines; use `kvctl diff` to see all)\n", indent,
-                               lines.size() - i));
+      return Print(fmt::format("{}  ({} more lines; use {} to see all)\n", indent, lines.size() - i,
+                               WithClusterFlags("`kvctl diff`")));
     }
     const char sign = lines[i][0];
     Colour colour = Colour::kNone;

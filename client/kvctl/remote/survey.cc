@@ -9,6 +9,7 @@
 
 #include "absl/strings/ascii.h"
 #include "client/admin_methods.h"
+#include "client/kvctl/cli/suggestions.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
@@ -276,7 +277,7 @@ std::string Errors(const MemberSurvey& line) {
       text += (text.empty() ? "" : ", ") + error;
     }
   }
-  return text;
+  return WithClusterFlags(text);
 }
 
 }  // namespace kv::kvctl

@@ -62,7 +62,7 @@ def test_no_file_has_an_erased_value(cluster):
     stays = client.do("KV/Range", key="stays/", range_end="stays0").kvs
     disks = [member.data_dir for member in cluster.members]
     assert {name.rpartition(".")[2] for name in files_with(markers, *disks)} == {"log", "sst", "blob"}
-    assert "run `kvctl compaction` first" in cluster.kvctl("erase", check=False).stderr
+    assert "run `kvctl compaction --endpoints=" in cluster.kvctl("erase", check=False).stderr
 
     with write_new_keys(cluster) as load:
         script = blocks("docs/operate/security.md", "Erase a value")[0].replace("/app/password", "--prefix secret/")

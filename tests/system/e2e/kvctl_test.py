@@ -456,7 +456,7 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
     assert "\nm1: Connection refused\n" in cli.shown("status", code=5).text
     # kvctl cannot tell this from a partition in which m1 and m2 have a leader.
     assert "the members that responded have no leader" in cli.run_kvctl("status", code=5).stderr
-    no_leader = "no leader found: 1 of 3 members reachable; see `kvctl status`"
+    no_leader = "no leader found: 1 of 3 members reachable; see `kvctl status "
 
     def expect_no_leader(*command, **options):
         def explains():

@@ -78,7 +78,7 @@ def test_the_console_and_kvctl_status_name_the_same_problems(new_cluster):
     lost = "no quorum: only 1 of 3 voters is reachable, so writes fail"
     await_condition("the lost quorum", lambda: problems(m1) == [lost, "member m2 is down", "member m3 is down"])
     status = cluster.kvctl("status", endpoints=m1.endpoint, check=False)
-    assert re.search(f"Critical: {lost}\n.*`kvctl recover plan`", status.stderr)
+    assert re.search(f"Critical: {lost}\n.*`kvctl recover plan --endpoints=", status.stderr)
 
 
 def test_kvctl_status_names_no_problem_that_has_just_ended(new_cluster):

@@ -42,6 +42,7 @@ kv_module(kvctl COLD
        kvctl/remote/survey.cc kvctl/commands/debug_command.cc kvctl/offline/etcd_commands.cc
        kvctl/commands/quota_command.cc kvctl/offline/cluster_folder.cc kvctl/offline/init_commands.cc
        kvctl/offline/host_secrets.cc kvctl/cli/suggestions.cc
+       kvctl/cli/supervisor.cc
   DEPS kv_client kv_command_line kv_storage_etcd fmt::fmt nlohmann_json::nlohmann_json Threads::Threads
        kv_password_hash kv_ops_backup kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
        ZLIB::ZLIB CLI11::CLI11 kv_recovery_plan)

@@ -115,6 +115,10 @@ absl::Status Lease::Revoke() const { return state_->Revoke(); }
 bool Lease::AwaitLoss(absl::Duration timeout, const std::stop_token& stop) const {
   return state_->Await(timeout, stop, /*done=*/false);
 }
+absl::Duration Lease::TimeLeft() const {
+  if (AwaitLoss(absl::ZeroDuration())) return absl::ZeroDuration();
+  return std::max(state_->keeper.left(), absl::ZeroDuration());
+}
 
 struct Lock::State {
   State(Lease own, const std::string& lock)

@@ -23,6 +23,9 @@ class Lease {
   /// If another client revokes it, the next renewal detects that within a third of the TTL.
   bool AwaitLoss(absl::Duration timeout = absl::InfiniteDuration(),
                  const std::stop_token& stop = {}) const;
+  /// A lower bound on the time until the lease expires if no further renewal succeeds. It is zero
+  /// once the lease is lost.
+  absl::Duration TimeLeft() const;
   /// Revokes the lease and deletes its keys. Succeeds if the lease is already gone. After an error
   /// the lease may still exist, but it is no longer renewed and will expire.
   absl::Status Revoke() const;

@@ -23,16 +23,25 @@ std::vector<char*> Pointers(std::vector<std::string>& strings) {
   return pointers;
 }
 
-absl::Status CannotRun(const std::string& name, std::string_view why) {
-  return UnknownError("cannot run {}: {}", GoQuoted(name), why);
-}
-
 bool IsExecutableFile(const std::string& path) {
   struct stat file{};
   return stat(path.c_str(), &file) == 0 && S_ISREG(file.st_mode) && access(path.c_str(), X_OK) == 0;
 }
 
 }  // namespace
+
+ProgramResult ResultOfWait(int status) {
+  if (WIFSIGNALED(status)) {
+    return {kKilledBySignalExitCode, UnknownError("signal {}", WTERMSIG(status))};
+  }
+  const int code = WEXITSTATUS(status);
+  if (code == 0) return {};
+  return {code, UnknownError("exit status {}", code)};
+}
+
+absl::Status CannotRun(const std::string& name, std::string_view why) {
+  return UnknownError("cannot run {}: {}", GoQuoted(name), why);
+}
 
 absl::Status CheckProgram(const std::string& name) {
   if (name.find('/') != std::string::npos) {
@@ -63,12 +72,7 @@ ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::stri
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
   }
-  if (WIFSIGNALED(status)) {
-    return {kKilledBySignalExitCode, UnknownError("signal {}", WTERMSIG(status))};
-  }
-  const int code = WEXITSTATUS(status);
-  if (code == 0) return {};
-  return {code, UnknownError("exit status {}", code)};
+  return ResultOfWait(status);
 }
 
 }  // namespace kv::kvctl

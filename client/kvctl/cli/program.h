@@ -2,6 +2,7 @@
 #pragma once
 
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "absl/status/status.h"
@@ -12,6 +13,10 @@ struct ProgramResult {
   int code = 0;              // The exit code; 255 if a signal ended the program.
   absl::Status status = {};  // OK if the program exited with 0.
 };
+
+// Converts a status from waitpid.
+ProgramResult ResultOfWait(int status);
+absl::Status CannotRun(const std::string& name, std::string_view why);
 
 // Fails unless `name` is an executable file. Like RunProgram, it searches $PATH.
 absl::Status CheckProgram(const std::string& name);

@@ -2,15 +2,20 @@
 #include <kvd/lock.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <csignal>
 #include <cstdlib>
+#include <optional>
 #include <string>
 #include <thread>
+#include <utility>
 #include <vector>
 
+#include "absl/functional/function_ref.h"
 #include "client/backend.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/supervisor.h"
 #include "client/kvctl/commands/commands.h"
 #include "proto/kvd/v1/browse.pb.h"
 
@@ -18,6 +23,8 @@ namespace kv::kvctl {
 namespace {
 
 constexpr absl::Duration kElectionTtl = absl::Seconds(60);  // As in etcdctl.
+constexpr absl::Duration kLockCheckInterval = absl::Milliseconds(50);
+constexpr absl::Duration kGraceAfterLoss = absl::Seconds(1);  // From SIGTERM to SIGKILL.
 
 // Returns a stop token that SIGINT, SIGTERM and SIGHUP trigger. Call it before any thread starts.
 std::stop_token StopOnSignals() {
@@ -49,20 +56,53 @@ void PrintNow(const pb::RangeResponse& response, const Style& style) {
   FlushOutput().IgnoreError();  // A script may wait for this output.
 }
 
-// Runs the program, releases the lock, and returns the exit code. If the lock is lost, the program
-// keeps running, because stopping it halfway may do more harm.
-int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revision,
-                const std::vector<std::string>& program) {
-  const std::string key = PrintableName(lock.key());
-  std::jthread loss_monitor([&](const std::stop_token& stop) {
+std::vector<std::string> LockVariables(const kvd::Lock& lock, int64_t revision) {
+  return {"ETCD_LOCK_KEY=" + lock.key(), fmt::format("ETCD_LOCK_REV={}", revision)};
+}
+
+// Calls `run`, and only warns if the lock is lost in the meantime.
+ProgramResult RunDespiteLoss(const kvd::Lock& lock, absl::FunctionRef<ProgramResult()> run) {
+  const std::jthread loss_monitor([&lock](const std::stop_token& stop) {
     if (!lock.AwaitLoss(absl::InfiniteDuration(), stop)) return;
     Warn(fmt::format(
-        "the lock {} was lost, or its lease cannot be renewed; the program is still running", key));
+        "the lock {} was lost, or its lease cannot be renewed; the program is still running",
+        PrintableName(lock.key())));
   });
-  const ProgramResult end = RunProgram(
-      program, {"ETCD_LOCK_KEY=" + lock.key(), fmt::format("ETCD_LOCK_REV={}", revision)});
-  loss_monitor.request_stop();
-  loss_monitor.join();
+  return run();
+}
+
+// Runs the program, and has the supervisor stop it before the lease can expire.
+ProgramResult RunWhileHeld(const kvd::Lock& lock, int64_t revision, absl::Duration ttl,
+                           Supervisor& supervisor) {
+  ttl = std::max(ttl, lock.lease().TimeLeft());  // The server may have raised the TTL.
+  // A renewal is due when 2/3 of the TTL are left, and may take 1/3, so SIGTERM waits for a second
+  // attempt. The margin for SIGKILL covers a busy machine and a clock that runs slow.
+  const absl::Duration terminate_margin = ttl / 4;
+  const absl::Duration kill_margin = ttl / 10;
+  bool lost = false;
+  const auto update_deadlines = [&] {
+    if (lost) return;
+    const absl::Duration now = Supervisor::Now();
+    const absl::Duration left = lock.lease().TimeLeft();
+    lost = left == absl::ZeroDuration();
+    // If the lock was revoked, the next holder may already be running, so allow little time.
+    supervisor.SetDeadlines(
+        now, left - terminate_margin,
+        lost ? std::min(terminate_margin - kill_margin, kGraceAfterLoss) : left - kill_margin);
+  };
+  update_deadlines();
+  supervisor.Start(LockVariables(lock, revision));
+  for (bool warned = false;; update_deadlines()) {
+    if (auto end = supervisor.Await(kLockCheckInterval)) return *std::move(end);
+    if (!supervisor.missed_deadline() || std::exchange(warned, true)) continue;
+    Warn(fmt::format("the lock {} was lost, or its lease cannot be renewed; stopping the program",
+                     PrintableName(lock.key())));
+  }
+}
+
+// Releases the lock after the program has ended, and returns the exit code.
+int ReleaseAfterProgram(const kvd::Client& store, const kvd::Lock& lock, const ProgramResult& end) {
+  const std::string key = PrintableName(lock.key());
   const absl::Status own = ReadOwnKey(store, lock).status();
   int code = ExitCodeOf(lock.Release());
   if (absl::IsAborted(own)) {
@@ -80,14 +120,26 @@ int RunWithLock(const kvd::Client& store, const kvd::Lock& lock, int64_t revisio
   return end.code;
 }
 
+struct LockedProgram {
+  std::vector<std::string> words = {};  // Empty if there is no program.
+  bool keep_running = false;            // Whether it may continue without the lock.
+};
+
 // Holds the lock until `program` exits or, without a program, until a signal arrives.
 // `lost_lock_message` is the error message for a lost lock.
 Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
-                       const char* lost_lock_message,
-                       const std::vector<std::string>& program = {}) {
+                       const char* lost_lock_message, const LockedProgram& program = {}) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
-  options.stop = StopOnSignals();
+  std::optional<Supervisor> supervisor;
+  if (program.words.empty() || CalledAsEtcd()) {  // etcdctl never signals its program.
+    options.stop = StopOnSignals();
+  } else {
+    std::stop_source stop;
+    options.stop = stop.get_token();
+    ASSIGN_OR_RETURN(supervisor,
+                     Supervisor::Create(program.words, [stop]() mutable { stop.request_stop(); }));
+  }
   const kvd::Client store = client::Backend{session.Connect(), session.call_options()}.ToClient();
   const auto lock = kvd::Lock::Acquire(store, arguments.rest[0], options);
   if (options.stop.stop_requested()) return Fail(kError, "context canceled");
@@ -95,7 +147,28 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
   if (!lock.ok()) return ExitCodeOf(lock.status());
   const auto own = ReadOwnKey(store, *lock);
   if (!own.ok()) return ExitCodeOf(own.status());
-  if (!program.empty()) return RunWithLock(store, *lock, own->header().revision(), program);
+  const int64_t revision = own->header().revision();
+  if (supervisor && !program.keep_running) {
+    const ProgramResult end = RunWhileHeld(*lock, revision, options.ttl, *supervisor);
+    if (!supervisor->missed_deadline()) return ReleaseAfterProgram(store, *lock, end);
+    Fail(kError,
+         fmt::format("the lock {} was lost while the program was running, or could not be renewed "
+                     "in time, so the program was stopped; a higher --ttl tolerates longer outages",
+                     PrintableName(lock->key())));
+    // Release the lock only if renewals work again, because that would block during an outage.
+    if (lock->lease().TimeLeft() < options.ttl / 2) std::_Exit(kError);
+    return kError;
+  }
+  if (!program.words.empty()) {
+    const ProgramResult end = RunDespiteLoss(*lock, [&] {
+      if (!supervisor) return RunProgram(program.words, LockVariables(*lock, revision));
+      supervisor->Start(LockVariables(*lock, revision));
+      for (;;) {
+        if (auto result = supervisor->Await(absl::InfiniteDuration())) return *std::move(result);
+      }
+    });
+    return ReleaseAfterProgram(store, *lock, end);
+  }
   PrintNow(*own, session.style());
   if (!lock->AwaitLoss(absl::InfiniteDuration(), options.stop)) return ExitCodeOf(lock->Release());
   // The lock is lost. Exit at once so that scripts notice, skipping the lock's destructor, which
@@ -156,6 +229,8 @@ struct LockArguments : Arguments {
       Bind(&ttl, "ttl", "seconds until the lock is released if its holder is killed", "10");
   bool holder =
       Bind(&holder, "holder", "show the current holder and the number of waiters, then exit");
+  bool keep_running =
+      Bind(&keep_running, "keep-running", "let the program continue if the lock is lost");
 };
 
 Outcome HoldLock(const LockArguments& arguments) {
@@ -165,7 +240,8 @@ Outcome HoldLock(const LockArguments& arguments) {
   if (arguments.holder) return ShowHolder(arguments);
   if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
   return AcquireAndHold(arguments, {.ttl = absl::Seconds(arguments.ttl)}, "session expired",
-                        {arguments.rest.begin() + 1, arguments.rest.end()});
+                        {.words = {arguments.rest.begin() + 1, arguments.rest.end()},
+                         .keep_running = arguments.keep_running});
 }
 
 Outcome ListenToElection(const Arguments& arguments) {
@@ -209,8 +285,11 @@ std::vector<Command> LockCommands() {
        .text = "Waits for the lock, prints its key and holds it until SIGINT or SIGTERM.\n\n"
                "If you specify a program, kvctl runs it while holding the lock, with\n"
                "ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and exits with the program's\n"
-               "exit code. If the lock is lost, kvctl prints a warning, lets the program finish,\n"
-               "and exits with a nonzero code.\n\n"
+               "exit code. kvctl forwards signals to the program, and holds the lock until the\n"
+               "program exits. If kvctl is killed, so are the program and its children.\n\n"
+               "If kvctl can't renew the lock, it sends SIGTERM and then SIGKILL to the program\n"
+               "and its children before the lock can expire, and exits with code 1.\n"
+               "etcdctl doesn't signal the program at all.\n\n"
                "Examples:\n"
                "  kvctl lock deploy\n"
                "  kvctl lock deploy --holder\n"

@@ -26,7 +26,8 @@ def test_a_lost_lock_is_reported(new_cluster):
         done = cluster.kvctl("lock", "job", "--", "sh", "-c", script, check=False)
         assert done.returncode == 1
         assert "was lost while the program was running" in done.stderr
-        with Terminal([*command, "lock", "job", "--", "sh", "-c", f"{script}; read line; exit 7"]) as running:
+        program = ["sh", "-c", f"{script}; read line; exit 7"]
+        with Terminal([*command, "lock", "job", "--keep-running", "--", *program]) as running:
             running.expect("the program is still running")
             running.type("\n")
             assert running.finish().code == 7
@@ -47,22 +48,11 @@ def test_a_key_that_is_created_again_is_not_the_lock(new_cluster):
 def test_a_hangup_does_not_free_the_lock_of_a_program(new_cluster):
     cluster = new_cluster(1).start()
     kvctl = [str(BIN / "kvctl"), f"--endpoints={cluster.endpoints}"]
+    check = f"kill -HUP 0; {' '.join(kvctl)} get $ETCD_LOCK_KEY --keys-only | grep -q job/"
     # Under nohup, the program ignores the signal too.
-    for mode, targets in ("default", "$PPID"), ("ignore", "$PPID $$"):
-        subprocess.run(
-            [
-                "env",
-                f"--{mode}-signal=HUP",
-                *kvctl,
-                "lock",
-                "job",
-                "--",
-                "sh",
-                "-c",
-                f"kill -HUP {targets}; {' '.join(kvctl)} get $ETCD_LOCK_KEY --keys-only | grep -q job/",
-            ],
-            check=True,
-        )
+    for mode, script in ("default", f"trap '' HUP; {check}"), ("ignore", check):
+        command = ["env", f"--{mode}-signal=HUP", *kvctl, "lock", "job", "--", "sh", "-c", script]
+        subprocess.run(command, check=True, start_new_session=True)
         assert keys(cluster, "job/") == []
 
 

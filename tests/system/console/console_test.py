@@ -391,6 +391,58 @@ def test_create_edit_delete_and_undo_never_overwrite_an_unseen_change(console):
     assert client.get("k") == (b"theirs", 0)
 
 
+def test_a_conflict_stays_visible_after_going_back_to_editing(console):
+    page, member, client = console.start()
+    client.put("k", "old")
+    page.open(member, "keys?key=k")
+    page.press("Edit")
+    page.type("text", "mine")
+    page.press("Review", "Back to editing", "Review")
+    assert "Conflict" not in page.texts("#editor")[0]
+    client.put("k", "theirs")
+    page.press("Save")
+    page.see("#editor", "Conflict")
+    page.press("Back to editing")
+    page.see("#editor", "Edit k", "Conflict")
+    page.press("Review")
+    page.see("#editor", "Conflict", "- theirs", "+ mine")
+    page.press("Apply anyway", "Dismiss")
+    assert client.get("k") == (b"mine", 0)
+
+
+def test_data_without_a_quorum_is_marked_as_stale(console):
+    page, member, client = console.start(members=2)
+    client.put("k", "v")
+    page.open(member, "keys?key=k")
+    page.see("#value", "(latest)")
+    assert "stale" not in page.texts("main")[0]
+    console.cluster.members[1].kill()
+    page.see("#value", "(may be stale)")
+    page.click("Leases")
+    page.see("main", "Locks and elections", "may be stale")
+
+
+@pytest.mark.parametrize("ending", ["logout", "expiry"])
+def test_the_next_user_sees_nothing_of_an_unsaved_edit(console, ending):
+    page, member, root = console.start()
+    root.enable_users({"alice": ["a/"], "bob": ["b/"]})
+    root.put("a/k", "stored")
+    page.open(member, "keys?key=a/k")
+    page.log_in("alice")
+    page.press("Edit")
+    page.type("text", "draft")
+    # WebDriver always confirms the browser's "Leave site?" dialog, so record whether it would appear.
+    page.execute_script("""addEventListener('beforeunload', event => sessionStorage.atExit =
+            JSON.stringify([event.defaultPrevented, document.getElementById('console').innerHTML]))""")
+    if ending == "logout":
+        page.click("Log out")
+        page.see(".member", "m1")
+    else:
+        root.call("auth/user/changepw", name="alice", password="secret")  # Ends her token.
+        page.log_in("bob")
+    assert json.loads(page.evaluate("sessionStorage.atExit")) == [False, ""]
+
+
 def test_an_edit_keeps_all_other_bytes_and_the_lease_and_survives_a_lost_response(console):
     page, member, client = console.start()
     value = bytes(range(256)) + "\r\n\\x41\\\0ü\ufeff\ufffd".encode()

@@ -5,7 +5,7 @@ export const onClientPort = new URL('.', location.href).pathname.endsWith('/ui/'
 // gRPC status codes.
 export const NOT_FOUND = 5, PERMISSION_DENIED = 7, OUT_OF_RANGE = 11, UNAUTHENTICATED = 16;
 
-const TIMEOUT_MS = 10000;
+const TIMEOUT_MS = 10000, QUORUM_TIMEOUT_MS = 2000;
 // Several clusters may share one origin behind a proxy.
 const SESSION_ITEM = `kvd login ${location.pathname}`;
 
@@ -64,13 +64,22 @@ export async function* streamLines(path, messages, signal) {
   }
 }
 
+// Whether a quorum confirms that this member has every write so far. Browse calls don't check that.
+// A batch of no keys is a linearizable read that needs no permission.
+export const isUpToDate = () =>
+  post('kvd/kv/batchget', '{}', AbortSignal.timeout(QUORUM_TIMEOUT_MS)).then(() => true, () => false);
+
 export async function logIn(user, password) {
   const {token} = await call('auth/authenticate', {name: user, password});
   setSession({user, token});
 }
 
-// Reloads the page, so that none of the user's data stays in it.
+// Empties the page before it is reloaded for another user. Otherwise an unsaved edit would make the
+// browser ask first, and whoever declines would keep the previous user's data.
+export const forgetUser = () => dispatchEvent(new Event('forgetuser'));
+
 export function logOut() {
   setSession({});
+  forgetUser();
   location.replace('.');
 }

@@ -17,6 +17,7 @@ import {VERBATIM, button, card, directoryOf, empty, keyName, notice} from './wid
 //   key, before, after   the key and its two versions
 //   form                 {name, text, escaped, touched}, if the user types the value; only a new key has `name`
 //   difference           its elements, during the review
+//   conflict             what another client did to the key; it stays until the change is saved or canceled
 //   failure, retry       why the last write failed, and the label of the button for the next one
 //   busy, uncertain      a write is under way; an earlier write may have been applied
 let draft;
@@ -24,6 +25,7 @@ let saved;  // The last change, {key, before, after}. It has the old value, so t
 
 const mustStay = () => draft?.form?.touched || draft?.busy || draft?.uncertain;
 addEventListener('beforeunload', event => mustStay() && event.preventDefault());
+addEventListener('forgetuser', () => draft = saved = null);
 addEventListener('hashchange', () => draft && !mustStay() && show(null));
 
 function show(next) {
@@ -68,13 +70,9 @@ async function compareAndWrite({key: name, before, after}) {
   return [false, found ? {...found, bytes: fromBase64(found.value)} : null];
 }
 
-function conflict(before, current) {
+function conflictWith(before, current) {
   const what = !current ? 'has been deleted' : `was ${before ? 'changed' : 'already written'} at revision ${count(current.mod_revision)}`;
-  return {
-    before: current,
-    failure: `Conflict: the key ${what}. The diff below has been updated to match.`,
-    retry: 'Apply anyway',
-  };
+  return {before: current, conflict: `Conflict: the key ${what}.`, failure: null, retry: null};
 }
 
 function failureOf(error, {after}) {
@@ -108,7 +106,7 @@ async function write(event) {
   try {
     const [applied, current] = await compareAndWrite(change);
     if (applied || (uncertain && sameValue(current, after))) return finish({key, before, after: current});
-    review({...change, ...conflict(before, current), uncertain: false});
+    review({...change, ...conflictWith(before, current), uncertain: false});
   } catch (error) {
     review({...change, ...failureOf(error, change)});
   }
@@ -123,11 +121,12 @@ function isJson(version) {
   }
 }
 
-function reviewCard({key, before, after, form, difference, failure, retry, busy, uncertain}) {
+function reviewCard({key, before, after, form, difference, conflict, failure, retry, busy, uncertain}) {
   const verb = !after ? 'Delete' : before ? 'Save' : 'Create';
   const lease = after && (before ?? after).lease;
   const sizeOf = version => version ? size(version.bytes.length) : 'no key';
   return card({id: 'editor', title: [`${verb} `, keyName(key, 400), '?'], hint: `Before: ${sizeOf(before)}. After: ${sizeOf(after)}.`},
+    conflict && notice(`${conflict} The diff below has been updated to match.`, 'critical'),
     failure && notice(failure, 'critical'),
     uncertain && notice('The change may have been applied. It is safe to try again.'),
     after && isJson(before) && !isJson(after) && notice('The old value is a JSON object or array, but the new one is not.'),
@@ -136,22 +135,24 @@ function reviewCard({key, before, after, form, difference, failure, retry, busy,
     h('div', difference),
     lease && h('p.footnote', `The key stays attached to lease ${hexId(lease)} and expires with it.`),
     h('div.toolbar.actions',
-      button(busy ? 'Writing…' : retry ?? verb, !busy && !sameValue(before, after) && write, after ? 'primary' : 'primary critical'),
-      form && button('Back to editing', !busy && (() => show({key, before, after, form}))),
+      button(busy ? 'Writing…' : retry ?? (conflict ? 'Apply anyway' : verb), !busy && !sameValue(before, after) && write, after ? 'primary' : 'primary critical'),
+      form && button('Back to editing', !busy && (() => show({key, before, after, form, conflict}))),
       button('Cancel', !busy && (() => show(null)))));
 }
 
-function formCard({key, before, after, form}) {
+function formCard({key, before, after, form, conflict}) {
   const oninput = ({target}) =>
     Object.assign(form, {[target.name]: target.type === 'checkbox' ? target.checked : target.value, touched: true});
   const isNew = form.name !== undefined;
   const onsubmit = event => {
     event.preventDefault();
     const bytes = (form.escaped ? parseEscaped : toUtf8)(form.text);
-    review(isNew ? {key: parseEscaped(form.name), before: null, after: {bytes}, form}
-      : {key, before, after: {bytes, lease: (before ?? after).lease}, form});
+    const name = isNew ? parseEscaped(form.name) : key;
+    review(name !== key ? {key: name, before: null, after: {bytes}, form}
+      : {key, before, after: {bytes, lease: (before ?? after).lease}, form, conflict});
   };
   return card({id: 'editor', title: isNew ? 'New key' : ['Edit ', keyName(key, 400)]},
+    conflict && notice(`${conflict} Your text does not include that change, and saving it will undo the change.`, 'critical'),
     h('form', {oninput, onsubmit},
       isNew && h('label', 'Key', h('input.mono', {name: 'name', value: form.name, required: '', ...VERBATIM})),
       h('label', 'Value', h('textarea.mono', {name: 'text', value: form.text, rows: 14, ...VERBATIM})),

@@ -11,6 +11,7 @@ import {loadValue, valueCard} from './value.js';
 import {VERBATIM, badge, button, choice, directoryOf, heading, keyName, meter, pager, table} from './widgets.js';
 
 export const title = 'Keys';
+export const readsStore = true;
 
 export function pause() {
   pauseChanges();
@@ -87,12 +88,12 @@ function listCard({page, found}, params) {
     pager(from, fromBase64((found ?? page).next), start => navigate('keys', {prefix, text, deleted, from: start})));
 }
 
-export function show(data, params) {
+export function show(data, params, stale) {
   const {page, value, readOnly} = data;
   const changes = changesCard(params.prefix ?? '', page);  // Keeps the watch alive behind the editor, too.
   return editorCard() || [
     heading('h1', title, `At revision ${count(page.revision)}. Select a key to see its value.`, searchForm(params, readOnly)),
     !readOnly && undoBar(),
-    h('div.browser', listCard(data, params), value && valueCard(value, params, readOnly), changes),
+    h('div.browser', listCard(data, params), value && valueCard(value, params, readOnly, stale), changes),
   ];
 }

@@ -7,6 +7,7 @@ import {link, navigate} from './route.js';
 import {badge, card, heading, keyLink, keyName, meter, muted, notice, pager, table} from './widgets.js';
 
 export const title = 'Leases and locks';
+export const readsStore = true;
 export const load = ({from}) => Promise.all([call('kvd/browse/locks'), call('kvd/browse/leases', {from})]);
 
 const MAX_KEY_COUNT = 1000;  // The member stops counting here.

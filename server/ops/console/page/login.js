@@ -1,6 +1,6 @@
 // The login form. The page keeps the token until the tab closes. It never stores the password.
 
-import {logIn, session} from './api.js';
+import {forgetUser, logIn, session} from './api.js';
 import {h} from './dom.js';
 import {redraw, refresh} from './route.js';
 import {notice} from './widgets.js';
@@ -14,8 +14,9 @@ async function submit(event) {
     const sameUser = session().expired === user.value;
     await logIn(user.value, password.value);
     failure = null;
-    if (sameUser) refresh();  // Keeps an unsaved edit.
-    else location.reload();  // Drops the data that a previous user has loaded.
+    if (sameUser) return refresh();  // Keeps an unsaved edit.
+    forgetUser();
+    location.reload();
   } catch (error) {
     const rejected = error.message.includes('authentication failed');
     failure = rejected ? 'Incorrect user name or password.' : `Login failed: ${error.message}`;

@@ -2,9 +2,10 @@
 //
 // A view is a module with these exports:
 //   title
-//   load(params)          fetches its data; without it, the view gets the status of the cluster
-//   show(data, params)    describes its elements
-//   pause()               optional; closes its streams
+//   load(params)               fetches its data; without it, the view gets the status of the cluster
+//   show(data, params, stale)  describes its elements; `stale` means that the data may be out of date
+//   readsStore                 optional; true if the data comes from the member's copy of the store
+//   pause()                    optional; closes its streams
 
 import * as activity from './activity.js';
 import * as api from './api.js';
@@ -54,7 +55,9 @@ const status = new Poller(async () => {
 });
 const content = new Poller(async () => {
   const {params} = currentRoute();
-  return {params, data: await view.load?.(params)};
+  const loading = view;
+  const unconfirmed = loading.readsStore && !await api.isUpToDate();  // First, so that the data is at least as new.
+  return {params, unconfirmed, data: await loading.load?.(params)};
 });
 
 const message = (title, text) => h('section.card.dialog', h('h1', title), h('p.muted', prose(text)));
@@ -72,11 +75,16 @@ function body() {
   }
   return [
     error && !status.error && notice(`This view is not up to date: ${error.message}`, 'critical'),
-    result ? view.show(result.data, result.params) : !error && empty('Loading…'),
+    !error && !status.error && result?.unconfirmed &&
+      notice('This data may be stale, because this member could not confirm it with a quorum.', 'critical'),
+    result ? view.show(result.data, result.params, Boolean(error || status.error || result.unconfirmed)) : !error && empty('Loading…'),
   ];
 }
 
+let forgotten = false;  // The page is empty, and about to be reloaded.
+
 function draw() {
+  if (forgotten) return render(document.getElementById('console'));
   const {user} = api.session();
   const health = status.error ? {label: 'Disconnected', tone: 'critical'} : status.result && cluster.health(status.result);
   document.title = [health?.label, view.title, 'kvd'].filter(Boolean).join(' · ');
@@ -107,6 +115,18 @@ function openRoute() {
 
 addEventListener('popstate', openRoute);
 addEventListener('redraw', draw);
+addEventListener('forgetuser', () => {
+  forgotten = true;
+  draw();
+});
+// The Back button can revive a page from before a logout.
+let userAtHide;
+addEventListener('pagehide', () => userAtHide = JSON.stringify(api.session()));
+addEventListener('pageshow', ({persisted}) => {
+  if (!persisted || (!forgotten && userAtHide === JSON.stringify(api.session()))) return;
+  api.forgetUser();
+  location.reload();
+});
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', draw);
 document.addEventListener('visibilitychange', () => {
   if (document.hidden) view.pause?.();

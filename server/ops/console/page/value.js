@@ -99,7 +99,7 @@ function actions(key, version, current) {
   ];
 }
 
-export function valueCard({version, current, tab, body}, params, readOnly) {
+export function valueCard({version, current, tab, body}, params, readOnly, stale) {
   const revisions = revisionsOf(params);
   const older = revisionBefore(version);
   const open = steps => () => navigate('keys', {...params, revisions: steps.join()});
@@ -109,7 +109,7 @@ export function valueCard({version, current, tab, body}, params, readOnly) {
   return card({id: 'value', title: keyName(params.key, 400), controls: close},
     version.delete_revision && notice(`The key was deleted at revision ${count(version.delete_revision)}. This was its last value.`),
     !version.missing && facts('inline', [
-      ['Version', count(version.version), version === current && ' (latest)'],
+      ['Version', count(version.version), version === current && (stale ? ' (may be stale)' : ' (latest)')],
       ['Value size', size(version.bytes.length)],
       ['Changed', `revision ${count(version.mod_revision)}`],
       ['Created', `revision ${count(version.create_revision)}`],

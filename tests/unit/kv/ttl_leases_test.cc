@@ -114,7 +114,10 @@ TEST_CASE("a put can keep or drop a TTL") {
 }
 
 TEST_CASE("keeping the TTL of a missing key fails once all members agree on that") {
-  TtlMachine machine(kStrictKeepTtlVersion);
+  TtlMachine machine;
+  machine.options().max_cluster_version = kStrictKeepTtlVersion;
+  machine.CrashAndRecover();
+  machine.RaiseTo(kStrictKeepTtlVersion);
   CHECK_FALSE(machine.Run(TtlMachine::PutCommand("missing", 0, /*keep_ttl=*/true)).ok());
   CHECK(machine.keys() == 0);
   const Lease lease = machine.Put("a", 30);

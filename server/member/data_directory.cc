@@ -339,11 +339,12 @@ absl::Status DataDirectory::CreateState(Position at, raft::Members members,
                        .sources = {{restore->options.cluster_id, restore->options.revision}}};
   if (restores_automatically_) record.kind = RestoreRecord::Kind::kAutomatic;
   if (identity_.supersedes != 0) record.kind = RestoreRecord::Kind::kForced;
-  return KvStateMachine::CreateFromSnapshot(MachineOptions(), at, members, snapshot,
-                                            {.revision_bump = restore->options.bump,
-                                             .mark_compacted = restore->options.mark_compacted,
-                                             .ancestors = ancestors.SerializeAsString(),
-                                             .record = record});
+  return KvStateMachine::CreateFromSnapshot(
+      MachineOptions(), at, members, snapshot,
+      {.revision_bump = RevisionJump(restore->options, identity_),
+       .mark_compacted = restore->options.mark_compacted,
+       .ancestors = ancestors.SerializeAsString(),
+       .record = record});
 }
 
 DatabaseOptions DataDirectory::LogOptions() {

@@ -220,6 +220,13 @@ KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& sto
   return options;
 }
 
+uint64_t RevisionJump(const RestoreOptions& restore, const cluster::Identity& identity) {
+  const Revision chosen = identity.record ? identity.record->first_revision() : 0;
+  return restore.from_clock && chosen > restore.revision
+             ? static_cast<uint64_t>(chosen - restore.revision)
+             : restore.bump;
+}
+
 DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageOptions& storage,
                   const cluster::ForceOptions& force) {
   DiskFacts facts;

@@ -81,6 +81,9 @@ MemberData OpenMemberData(const cluster::Identity& identity, const DatabaseOptio
 KvStateMachineOptions ReadOnlyState(rocksdb::Env* env, const StorageOptions& storage,
                                     uint32_t cluster_version);
 
+// Returns how far the revision jumps when the member `identity` is created from `restore`.
+uint64_t RevisionJump(const RestoreOptions& restore, const cluster::Identity& identity);
+
 struct DiskFacts {
   absl::Status error;          // If this is set, the other facts are incomplete.
   bool has_etcd_data = false;  // The directory holds etcd data that is not converted yet.

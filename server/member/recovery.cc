@@ -29,24 +29,17 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
   ASSIGN_OR_RETURN(const std::string path, BeginRestore(context.env, disk.storage().data_dir));
   ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy copied, data.machine->CopyWith(unapplied, path));
   RETURN_IF_ERROR(VerifySnapshot(context.env, path).status());
-  RestoreOptions restore{.cluster_id = facts.self.cluster_id(),
-                         .revision = copied.head.revision,
-                         .cluster_version = copied.cluster_version,
-                         .bump = kRevisionBump,
-                         .mark_compacted = true,
-                         .above = highest_in_backups};
-  // The new cluster must start above every revision that clients may have seen. If another cluster
-  // has already replaced this one, it may be unreachable, so assume that it began at this member's
-  // revision + kRevisionBump.
-  if (facts.self.superseded_by() != 0) {
-    restore.above =
-        std::max(restore.above, restore.revision + static_cast<Revision>(kRevisionBump));
-  }
+  // The new cluster must start above every revision that clients may have seen.
+  Revision known = std::max(copied.head.revision, highest_in_backups);
   for (const cluster::NodeStatus* other : ResponsesWithLog(facts.others.processes)) {
-    restore.above = std::max(restore.above, other->holds().revision());
+    known = std::max(known, other->holds().revision());
   }
-  restore.bump = restore.BumpFor(restore.revision);
-  return restore;
+  const Revision first = FirstRevisionAt(context.config.now(), known);
+  return RestoreOptions{.cluster_id = facts.self.cluster_id(),
+                        .revision = copied.head.revision,
+                        .cluster_version = copied.cluster_version,
+                        .bump = static_cast<uint64_t>(first - copied.head.revision),
+                        .mark_compacted = true};
 }
 
 // Makes this process the only initial member of a new cluster. Writing the identity is the commit

@@ -277,9 +277,17 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
 // backup came from an operator, who expects it to be used.
 bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
   if (restore.sha256.empty()) return true;
+  const cluster::Identity& identity = facts.identity;
+  // With a chosen first revision, the comparison below would hold for any backup.
+  if (restore.from_clock &&
+      (!identity.record ||
+       std::ranges::count(identity.record->initial_members(), restore.Describe(),
+                          &cluster::InitialMember::backup) == 0))
+    return false;
   return facts.voting_error().ok() && facts.holds &&
          cluster::ToPosition(facts.holds->last()) == cluster::kRestoredPosition &&
-         facts.holds->revision() == restore.revision + static_cast<Revision>(restore.bump);
+         facts.holds->revision() ==
+             restore.revision + static_cast<Revision>(RevisionJump(restore, identity));
 }
 
 // Decides how a member with data proceeds, once any log or identity corruption is confirmed.

@@ -247,7 +247,10 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .log_corrupt = disk_.log_corrupt(),
                                     .asks_backup = MustCheckBackup(options_.restore),
                                     .automatic_restore = facts_.automatic_restore.has_value(),
-                                    .needs_backup = !options_.restore.from.empty()};
+                                    .needs_backup = !options_.restore.from.empty(),
+                                    .now = config.now};
+  if (facts_.restore && !options.backup.empty())
+    options.restore_above = facts_.restore->ChooseAbove();
   if (config.discovery) {
     options.discovery->has_marker = config.marker != nullptr;
     options.discovery->limit = voter_limit_;

@@ -13,6 +13,7 @@ namespace kv {
 namespace {
 
 constexpr std::string_view kRestoreKind = "kvd restore";
+constexpr uint32_t kFromClockFormat = 2;  // This format means `from_clock`, and appends `above`.
 
 std::string DirectoryIn(const std::string& data_dir) { return data_dir + "/restore"; }
 std::string UnfinishedIn(const std::string& data_dir) {
@@ -31,6 +32,10 @@ Record Encode(const RestoreOptions& options) {
   PutBytes(record.body, options.sha256);
   PutU8(record.body, options.checksums == Checksums::kAllFiles ? 1 : 0);
   PutU32(record.body, options.cluster_version);
+  if (options.from_clock) {
+    record.format = kFromClockFormat;
+    PutU64(record.body, static_cast<uint64_t>(options.above));
+  }
   return record;
 }
 
@@ -44,6 +49,8 @@ absl::StatusOr<RestoreOptions> Decode(const Record& record, const std::string& p
   options.sha256 = std::string(reader.Bytes());
   options.checksums = reader.U8() != 0 ? Checksums::kAllFiles : Checksums::kSmallFiles;
   options.cluster_version = reader.U32();
+  options.from_clock = record.format >= kFromClockFormat;
+  if (options.from_clock) options.above = static_cast<Revision>(reader.U64());
   if (!record.WasFullyParsedBy(reader)) {
     return DataLoss(
         "{} is corrupt: it has the wrong length; empty the data directory and run \"kvctl snapshot "
@@ -98,6 +105,22 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
 
 }  // namespace
 
+Revision FirstRevisionAt(absl::Time now, Revision known) {
+  constexpr absl::Time kEpoch = absl::FromUnixSeconds(1'767'225'600);  // 2026-01-01, UTC.
+  constexpr absl::Duration kTimePerRevision = absl::Microseconds(10);
+  constexpr Revision kClockMax = 98'000'000'000'000;  // Reached in 2057.
+  constexpr Revision kCycle = 1'000'000'000'000;      // 116 days.
+  const Revision clock = (now - kEpoch) / kTimePerRevision;
+  if (clock > known && clock < kClockMax) return clock;
+  // The clock is wrong, or the revisions are ahead of it, for example after an explicit jump. Jump
+  // from `known` instead, by a distance that still depends on the time, so that two restores of the
+  // same backup differ.
+  return std::min(known, kRevisionMax) + static_cast<Revision>(kRevisionBump) +
+         (clock % kCycle + kCycle) % kCycle;
+}
+
+Revision RestoreOptions::ChooseAbove() const { return from_clock ? std::max(revision, above) : 0; }
+
 uint64_t RestoreOptions::BumpFor(Revision restored) const {
   const Revision highest = std::min(above, kRevisionMax);
   if (bump == 0 || highest <= restored) return bump;
@@ -106,7 +129,8 @@ uint64_t RestoreOptions::BumpFor(Revision restored) const {
 }
 
 std::string RestoreOptions::Describe() const {
-  return fmt::format("SHA-256 {}, revision {}, bump {}{}", sha256, revision, bump,
+  return fmt::format("SHA-256 {}, revision {}, bump {}{}", sha256, revision,
+                     from_clock ? "automatic" : std::to_string(bump),
                      mark_compacted ? "" : ", with history");
 }
 

@@ -20,13 +20,13 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "absl/time/time.h"
 #include "storage/mvcc/keys.h"
 #include "storage/snapshot/snapshot_file.h"
 
 namespace kv {
 
-// The default of --bump-revision. It far exceeds the revisions that the lost cluster can have
-// written after the snapshot, so clients never see the revision decrease.
+// A revision jump that far exceeds what a lost cluster can have written after its snapshot.
 inline constexpr uint64_t kRevisionBump = 1'000'000'000;
 
 // File names in the data directory. kvd reads kInitialClusterFile if no members are configured.
@@ -38,6 +38,14 @@ inline constexpr char kRemovedPrefix[] = "removed-";
 // The highest revision that a restore accepts. No cluster reaches it, and it is far from overflow.
 inline constexpr Revision kRevisionMax = Revision{1} << 62;
 
+// Returns the first revision of a cluster that is restored or recovered at the time `now`. `known`
+// is the highest revision that an earlier cluster is known to have reached.
+//
+// The result advances by 100,000 per second, which is faster than a cluster writes on average. It
+// therefore also exceeds the revisions of earlier restores that nobody remembers. It has at most 14
+// digits, all that Lua prints, unless `known` is close to that limit.
+Revision FirstRevisionAt(absl::Time now, Revision known);
+
 struct RestoreOptions {
   // These five fields describe the snapshot being restored. PrepareRestore and AddRestore set them.
   uint64_t cluster_id = 0;
@@ -45,13 +53,19 @@ struct RestoreOptions {
   std::string sha256{};  // SnapshotInfo::sha256. Empty if the data does not come from a file.
   Checksums checksums = Checksums::kAllFiles;
   uint32_t cluster_version = 1;
-  // The first revision of the new cluster is `revision` + `bump`.
+  // The first revision of the new cluster is `revision` + `bump`, unless `from_clock` is set.
   uint64_t bump = 0;
   // If true, reads below the new cluster's first revision are rejected as compacted.
   bool mark_compacted = false;
-  // The highest revision that any earlier cluster is known to have reached. It is not stored,
-  // because PrepareRestore and AddRestore replace `bump` with BumpFor(revision).
+  // The highest revision that any earlier cluster is known to have reached. It is stored only with
+  // `from_clock`, because PrepareRestore and AddRestore replace `bump` with BumpFor(revision).
   Revision above = 0;
+  // If true, the bootstrap coordinator chooses the first revision with FirstRevisionAt. That can't
+  // happen earlier, because members that restore at different times must agree on it.
+  bool from_clock = false;
+
+  // With `from_clock`, returns the revision that the coordinator's choice must exceed. Otherwise 0.
+  Revision ChooseAbove() const;
 
   // Returns how much to add to the revision `restored`. Normally that is `bump`. But if an earlier
   // cluster got further than `restored`, the new revision must exceed `above` by more than half a

@@ -5,10 +5,12 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
 
+#include "absl/time/clock.h"
 #include "base/descriptor.h"
 #include "base/member_list.h"
 #include "base/owned_path.h"
@@ -38,7 +40,9 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& argume
         "--mark-compacted and --bump-revision must be used together; to preserve revisions, use "
         "only --bump-revision=0");
   }
-  return RestoreOptions{.bump = static_cast<uint64_t>(bump), .mark_compacted = marks_compacted};
+  return RestoreOptions{.bump = static_cast<uint64_t>(bump),
+                        .mark_compacted = marks_compacted,
+                        .from_clock = !arguments.bump_revision && !keeps_revisions};
 }
 
 // Returns --data-dir, or else the directory that kvd would use by default.
@@ -111,17 +115,21 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
     RETURN_IF_ERROR(AsGeneralError(PrepareEtcdLayout(OwnerEnv(), configured_dir, "").status()));
   }
   const SnapshotFileHeader& header = snapshot->header;
-  const Revision next =
-      header.revision + static_cast<Revision>(options.BumpFor(header.revision)) + 1;
+  const Revision first =
+      options.from_clock
+          ? FirstRevisionAt(absl::Now(), std::max(header.revision, options.above))
+          : header.revision + static_cast<Revision>(options.BumpFor(header.revision));
+  const Revision next = first + 1;
   if (next <= options.above) {
     Warn(
         fmt::format("a cluster under this URL has reached revision {}, so its clients will miss "
                     "changes; restart them, or restore again without --bump-revision=0",
                     options.above));
   }
-  std::string text =
-      fmt::format("Restored {} keys at revision {} of {} into {}; the next revision will be {}.\n",
-                  header.keys, header.revision, OriginOf(header.cluster_id), configured_dir, next);
+  std::string text = fmt::format(
+      "Restored {} keys at revision {} of {} into {}; the next revision will be {}{}.\n",
+      header.keys, header.revision, OriginOf(header.cluster_id), configured_dir, next,
+      options.from_clock ? " or higher, depending on when the cluster starts" : "");
   if (CalledAsEtcd()) {  // etcdutl prints nothing on standard output.
     std::fputs(text.c_str(), stderr);
     return kOk;
@@ -133,13 +141,6 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
   if (!is_live_import && source != RestoreSource::kBackup) {
     text += fmt::format("Snapshot SHA-256: {}\n", snapshot->sha256);
     fields.emplace_back("sha256", snapshot->sha256);
-    if (!arguments.bump_revision) {
-      text += fmt::format(
-          "If the cluster has already been restored or recovered since this snapshot was taken, "
-          "its clients would miss changes. In that case, empty the directory and restore again "
-          "with --bump-revision={}, plus {} for each additional restore or recovery.\n",
-          2 * kRevisionBump, kRevisionBump);
-    }
   }
   text +=
       server_is_waiting

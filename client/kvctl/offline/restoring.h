@@ -21,7 +21,8 @@ struct RestoreArguments : virtual Arguments {
       Bind(&name, "name", "member name, used for the default --data-dir", "default");
   std::optional<int64_t> bump_revision =
       Bind(&bump_revision, "bump-revision",
-           "number to add to the revision; 0 by default if invoked as etcdutl", "1000000000");
+           "number to add to the revision (default: a jump based on the time, or 0 if invoked as "
+           "etcdutl)");
   std::optional<bool> mark_compacted =
       Bind(&mark_compacted, "mark-compacted",
            "mark old revisions as compacted; required by --bump-revision", "true");

@@ -646,6 +646,7 @@ std::string VersionText(bool as_etcd) {
 Config::Config() {
   node.bootstrap.token = "kvd-cluster";
   node.restore.options.bump = kRevisionBump;
+  node.restore.options.from_clock = true;
   services.http.concurrent_streams_max = UINT32_MAX;
 }
 

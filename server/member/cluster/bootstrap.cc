@@ -11,6 +11,7 @@
 #include "proto/internal/protocol.h"
 #include "server/kv/cluster_version.h"
 #include "server/member/cluster/hello.h"
+#include "storage/snapshot/restore.h"
 
 namespace kv::cluster {
 namespace {
@@ -26,7 +27,8 @@ bool SameInitialMembers(const InitialMembers& left, const InitialMembers& right)
     return a.name() == b.name() && a.node_uuid() == b.node_uuid() &&
            std::ranges::equal(a.peer_urls(), b.peer_urls()) &&
            std::ranges::equal(a.client_urls(), b.client_urls()) && a.backup() == b.backup() &&
-           a.max_cluster_version() == b.max_cluster_version();
+           a.max_cluster_version() == b.max_cluster_version() &&
+           a.restore_above() == b.restore_above();
   });
 }
 
@@ -79,7 +81,10 @@ NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity) {
   status.set_version(options.version);
   status.mutable_peer_urls()->Assign(options.peer_urls.begin(), options.peer_urls.end());
   status.mutable_client_urls()->Assign(options.client_urls.begin(), options.client_urls.end());
-  if (identity.cluster_id == 0) status.set_backup(options.backup);
+  if (identity.cluster_id == 0) {
+    status.set_backup(options.backup);
+    status.set_restore_above(options.restore_above);
+  }
   status.set_max_cluster_version(options.max_cluster_version);
   return status;
 }
@@ -91,6 +96,7 @@ InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::s
   initial_member.mutable_peer_urls()->Assign(peer_urls.begin(), peer_urls.end());
   *initial_member.mutable_client_urls() = status.client_urls();
   initial_member.set_backup(status.backup());
+  initial_member.set_restore_above(status.restore_above());
   initial_member.set_max_cluster_version(status.max_cluster_version());
   return initial_member;
 }
@@ -575,10 +581,13 @@ BootstrapRecord Bootstrap::MakeRecord(InitialMembers initial_members) {
   record.set_attempt(identity_.record ? identity_.record->attempt() + 1 : 1);
   record.set_token_hash(options_.token_hash);
   std::set<uint64_t> taken;
+  Revision above = 0;
   for (InitialMember& initial_member : initial_members) {
+    above = std::max(above, initial_member.restore_above());
     initial_member.set_member_id(random_id(taken));
     taken.insert(initial_member.member_id());
   }
+  if (above != 0) record.set_first_revision(FirstRevisionAt(options_.now(), above));
   *record.mutable_initial_members() = std::move(initial_members);
   return record;
 }
@@ -684,6 +693,11 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
     return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
   }
   const InitialMember& proposer = record.initial_members(0);
+  if (options_.restore_above != 0 && record.first_revision() <= options_.restore_above) {
+    return FailedPrecondition(
+        "\"{}\" has not chosen a revision for the restored cluster; upgrade it to kvd {}",
+        proposer.name(), options_.version);
+  }
   RETURN_IF_ERROR(CheckNoOtherPromise(proposer.node_uuid()));
   if (identity_.state == State::kPromised && *identity_.record != record &&
       identity_.record->initial_members(0).node_uuid() == proposer.node_uuid() &&

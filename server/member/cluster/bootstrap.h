@@ -1,7 +1,7 @@
 // Bootstrap decides how a process becomes a member: by creating a cluster or by joining one.
 //
 // It is a pure state machine, owned by the node's loop: each input returns an Output for
-// BootstrapDriver to execute. It has no clock, disk or network, and its random seed is a parameter.
+// BootstrapDriver to execute. It has no disk or network, and its clock and seed are parameters.
 // It never modifies the identity, so the owner must store Output::persist before the next input.
 //
 // The settings select one of three modes:
@@ -25,6 +25,7 @@
 //
 // Processes with a restored backup take part in the same agreement, with these additional rules:
 // - All backups must be identical, or no cluster is created.
+// - Unless the backup has an explicit revision jump, F fixes the new cluster's first revision.
 // - Every process with the backup is an initial member. Only these start as voters (up to
 //   max_initial_members), so that every possible leader has the data. The other initial members
 //   start as learners, and receive a snapshot if they lack the backup.
@@ -43,6 +44,7 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
+#include "absl/time/time.h"
 #include "server/member/cluster/identity.h"
 #include "server/member/cluster/join.h"
 #include "server/member/cluster/node_status.h"
@@ -96,6 +98,8 @@ struct BootstrapOptions {
   // backup may be used only while BackupVerdict::restore is nonzero.
   bool automatic_restore = false;
   bool needs_backup = false;  // --restore-from: never create an empty cluster.
+  int64_t restore_above = 0;  // RestoreOptions::ChooseAbove for `backup`.
+  std::function<absl::Time()> now = absl::UnixEpoch;  // Only used to choose the first revision.
 };
 
 // Tells a process without data whether to create an empty cluster, restore one or wait, based on

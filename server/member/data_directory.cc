@@ -270,10 +270,12 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   FAILPOINT("member.state_laid", true);
   const std::optional<MemberRecord> record = RecordOf(members, identity_.member_id);
   if (record) identity_.published_urls = record->peer_urls;
-  // A member that creates an empty cluster alone starts on probation (probation.h), in case it
+  // A member that creates an empty cluster starts on probation (probation.h), in case it
   // really belongs to an existing cluster. A StatefulSet doesn't need that, because the bootstrap
   // marker and the pod names already prevent a second cluster.
-  identity_.on_probation = identity_.bootstrapped_alone() && !restore && !config_.in_stateful_set();
+  const bool restored =
+      restore || (identity_.record && cluster::HoldsBackup(identity_.record->initial_members()));
+  identity_.on_probation = identity_.record && !restored && !config_.in_stateful_set();
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);

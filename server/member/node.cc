@@ -102,7 +102,7 @@ void Node::Run(MemberData data) {
     tasks_.push_back(create({context_.runtime, *replica_, store(), backend(), context_.env,
                              disk_.Path("member/outgoing")}));
   }
-  probation_.emplace(context_, disk_, *machine_, config_.force.cluster_id);
+  probation_.emplace(context_, disk_, *machine_, config_.force);
   probation_->Start();
   replica_->Start();
   repair_.Watch(*replica_, *machine_, log);

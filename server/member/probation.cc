@@ -62,12 +62,23 @@ void Probation::Start() {
 bool Probation::IsActive() const {
   if (!context_.active() || !disk_.identity().on_probation) return false;
   const raft::Members members = machine_.members();
-  return members.All().size() == 1 && members.removed.empty();
+  const cluster::Identity& identity = disk_.identity();
+  if (!identity.record || !members.removed.empty()) return false;
+  // The remaining entries of a long --join list join by themselves right after the bootstrap, so
+  // they don't show that an operator wants this cluster.
+  return std::ranges::all_of(members.All(), [&](MemberId id) {
+    return std::ranges::count(identity.record->initial_members(), id,
+                              &cluster::InitialMember::member_id) > 0 ||
+           (!identity.bootstrapped_alone() &&
+            RecordOf(members, id).value_or(MemberRecord()).managed);
+  });
 }
 
 bool Probation::DelaysClients() const {
-  return IsActive() && context_.runtime.Uptime() - started_ < kClientDelay &&
-         !std::ranges::all_of(disk_.peer_urls(), IsLocalUrl);
+  if (!IsActive()) return false;
+  if (disk_.identity().claimed_by != 0) return true;  // The process is exiting.
+  return context_.runtime.Uptime() - started_ < kClientDelay &&
+         (open_checks_ > 0 || !std::ranges::all_of(disk_.peer_urls(), IsLocalUrl));
 }
 
 void Probation::OnForeignCall(const LocalIdentity& caller) {
@@ -85,7 +96,7 @@ void Probation::OnCallerStatus(const PeerStatuses& seen) {
   cluster::Identity identity = disk_.identity();
   if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->has_holds()) return;
   const uint64_t other = caller->cluster_id();
-  if (other == 0 || other == identity.cluster_id || other == ignored_cluster_) return;
+  if (other == 0 || other == identity.cluster_id || OverridesClaim(force_, identity, other)) return;
   // Check that the caller still counts this process as a member. It might only be dialing a removed
   // member to notify it of the removal.
   const raft::Members members = cluster::MembersOf(*caller);

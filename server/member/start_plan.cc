@@ -56,7 +56,7 @@ absl::Status CheckIdentity(const DiskFacts& facts, const StartOptions& config) {
         "volume",
         config.storage.data_dir, identity.name, config.member.name);
   }
-  if (identity.claimed_by != 0 && identity.claimed_by != config.force.cluster_id)
+  if (identity.claimed_by != 0 && !OverridesClaim(config.force, identity, identity.claimed_by))
     return absl::FailedPreconditionError(DescribeClaim(identity, config.member, config.storage));
   if (state == State::kRemoved && !config.member.discovery) {
     return FailedPrecondition(
@@ -480,6 +480,16 @@ std::string StaleNextStep(const cluster::Identity& identity, const MemberOptions
       identity.member_id, member.name, storage.data_dir);
 }
 
+bool OverridesClaim(const cluster::ForceOptions& force, const cluster::Identity& identity,
+                    uint64_t claimed_by) {
+  if (force.cluster_id == claimed_by) return true;
+  // Any other name belongs to a survivor of the old cluster, whose recovery must not keep this one.
+  const auto is_named = [&](const cluster::InitialMember& one) {
+    return force.request == fmt::format("{}={:x}", one.name(), claimed_by);
+  };
+  return identity.record && std::ranges::any_of(identity.record->initial_members(), is_named);
+}
+
 std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions& member,
                           const StorageOptions& storage) {
   const std::string& dir = storage.configured_dir();
@@ -497,21 +507,23 @@ std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions
         "3. {}",
         identity.claimed_as, ShellQuoted(member.name), ShellQuotedList(member.peer_urls), start);
   }
+  const bool has_cofounders = identity.record && !identity.bootstrapped_alone();
   return fmt::format(
       "this member bootstrapped an empty cluster, but cluster {old:x} then contacted it as one of "
       "its members, so it has probably lost its data and will not serve clients. First check that "
       "{dir} is mounted.\n"
-      "To rejoin that old cluster with an empty disk, follow these steps. If it has no quorum, as "
-      "with two members, first run \"kvctl recover plan\" on one of its members.\n"
+      "To rejoin that old cluster with an empty disk, follow these steps. If it has no quorum, "
+      "first run \"kvctl recover plan\" on one of its remaining members.\n"
       "1. Move this member's files aside, as root if necessary. They contain any writes made since "
       "the bootstrap.\n"
       "    {move}\n"
       "{rejoin}\n"
-      "If you do want a new cluster, stop the old cluster's members, and start this one with "
+      "If you do want a new cluster, stop the old cluster's members, and start {who} with "
       "--force-new-cluster={name}={old:x}",
       fmt::arg("old", identity.claimed_by), fmt::arg("dir", dir),
       fmt::arg("move", MoveFilesCommand(dir, fmt::format("{}-{:x}", dir, identity.cluster_id))),
-      fmt::arg("rejoin", rejoin), fmt::arg("name", member.name));
+      fmt::arg("rejoin", rejoin), fmt::arg("who", has_cofounders ? "all new members" : "this one"),
+      fmt::arg("name", has_cofounders ? identity.record->initial_members(0).name() : member.name));
 }
 
 bool MustCheckBackup(const RestoreSettings& restore) {

@@ -62,6 +62,10 @@ StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
 // Returns the instructions for the operator of a STALE data directory.
 std::string StaleNextStep(const cluster::Identity& identity, const MemberOptions& member,
                           const StorageOptions& storage);
+// Whether --force-new-cluster keeps this member's new cluster although cluster `claimed_by` counts
+// it as a member. The flag may name any initial member, so that one value works for all of them.
+bool OverridesClaim(const cluster::ForceOptions& force, const cluster::Identity& identity,
+                    uint64_t claimed_by);
 // Returns the error and instructions for a directory with Identity::claimed_by (probation.h).
 std::string DescribeClaim(const cluster::Identity& identity, const MemberOptions& member,
                           const StorageOptions& storage);

@@ -100,7 +100,7 @@ struct Identity {
   // former addresses that this member must no longer dial (server/member/relocation.h).
   std::vector<std::string> listed_urls{};
   std::vector<std::string> replaced_urls{};
-  // True if this member recently bootstrapped an empty single-member cluster. That might be a
+  // True if this member recently bootstrapped an empty cluster. That might be a
   // mistake: it could be a member of another cluster that has lost its data directory
   // (server/member/probation.h).
   bool on_probation = false;

@@ -60,10 +60,20 @@ PeerPort::PeerPort(Runtime* runtime, std::unique_ptr<Transport> transport,
 }
 
 void PeerPort::Start(const LocalIdentity& self, Network::Handlers handlers) {
-  MutexLock lock(mutex_);
-  KV_CHECK(handlers_ == nullptr, "a network can be started only once");
-  self_ = self;
-  handlers_ = std::make_shared<const Network::Handlers>(std::move(handlers));
+  const auto callbacks = std::make_shared<const Network::Handlers>(std::move(handlers));
+  std::map<uint64_t, LocalIdentity> callers;
+  {
+    MutexLock lock(mutex_);
+    KV_CHECK(handlers_ == nullptr, "a network can be started only once");
+    self_ = self;
+    handlers_ = callbacks;
+    callers.swap(early_callers_);
+  }
+  // Report these now, because the member may be serving clients by the time that they redial.
+  for (const auto& [cluster_id, caller] : callers) {
+    if (cluster_id != self.cluster_id && callbacks->on_foreign_cluster)
+      callbacks->on_foreign_cluster(caller);
+  }
 }
 
 void PeerPort::SetPeers(const std::vector<PeerAddress>& peers) {
@@ -362,6 +372,12 @@ void PeerPort::PeerIdentified(const pb::Handshake& theirs) {
 
 void PeerPort::ReportIfForeign(const pb::Handshake& theirs) {
   if (theirs.to_member_id() == 0 || theirs.cluster_id() == self().cluster_id) return;
+  {
+    constexpr size_t kEarlyCallersMax = 4;
+    MutexLock lock(mutex_);
+    if (handlers_ == nullptr && early_callers_.size() < kEarlyCallersMax)
+      early_callers_[theirs.cluster_id()] = IdentityIn(theirs);
+  }
   auto callbacks = handlers();
   if (callbacks != nullptr && callbacks->on_foreign_cluster)
     callbacks->on_foreign_cluster(IdentityIn(theirs));

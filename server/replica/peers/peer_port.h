@@ -113,6 +113,8 @@ class PeerPort {
   mutable Mutex mutex_;
   LocalIdentity self_ ABSL_GUARDED_BY(mutex_);
   std::shared_ptr<const Network::Handlers> handlers_ ABSL_GUARDED_BY(mutex_);
+  // The last member of each cluster that called before Start, by cluster ID.
+  std::map<uint64_t, LocalIdentity> early_callers_ ABSL_GUARDED_BY(mutex_);
   // Each peer's configured node UUID.
   std::map<MemberId, std::string> uuids_ ABSL_GUARDED_BY(mutex_);
   std::vector<std::string> replaced_urls_ ABSL_GUARDED_BY(mutex_);

@@ -276,6 +276,8 @@ absl::Status DataDirectory::CreateData(const std::optional<raft::Members>& joine
   const bool restored =
       restore || (identity_.record && cluster::HoldsBackup(identity_.record->initial_members()));
   identity_.on_probation = identity_.record && !restored && !config_.in_stateful_set();
+  identity_.awaits_second_voter =
+      restored && identity_.supersedes == 0 && members.voters.size() == 1;
   identity_.initialized = true;
   RETURN_IF_ERROR(Write(identity_));
   FAILPOINT("member.data_laid", true);

@@ -286,6 +286,10 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   const bool awaits_first_data =
       applied == cluster::kBootstrapPosition && !machine_->members().IsVoter(replica_->id());
   if (trusted && !replays && !awaits_first_data) {
+    if (const std::optional<std::string> wait = second_voter_.Poll(machine_->members())) {
+      context_.Report(cluster::State::kMember, {*wait});
+      return look_again();
+    }
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }

@@ -6,6 +6,7 @@
 //   Membership     this member's registration and, on the leader, membership changes
 //   WatchPeers     detects peers that have moved or belong to another cluster
 //   Probation      stops a member that lost its disk and bootstrapped a new cluster by mistake
+//   SecondVoter    delays clients after a restore until two voters have the data
 //   SelfRepair     finds and reports corruption on the disk
 //   BackgroundTask optional work that the owner adds, such as the continuous backup
 //
@@ -32,6 +33,7 @@
 #include "server/member/membership.h"
 #include "server/member/probation.h"
 #include "server/member/restore_sources.h"
+#include "server/member/second_voter.h"
 #include "server/member/self_repair.h"
 #include "server/member/startup.h"
 #include "server/member/state_check.h"
@@ -147,6 +149,7 @@ class Node {
   std::unique_ptr<StateCheck> state_check_;
   std::unique_ptr<Membership> membership_;
   std::optional<Probation> probation_;
+  SecondVoter second_voter_{context_, disk_, config_.membership.reconciler.max_voters};
   bool superseded_ = false;  // Another cluster has replaced this one. Set by AwaitSuccessor.
 };
 

@@ -101,6 +101,16 @@ InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::s
   return initial_member;
 }
 
+std::string HowToRunAlone(const std::optional<Discovery>& discovery, const ListedMember& self) {
+  if (discovery && discovery->in_stateful_set())
+    return "If only one pod can run, scale the StatefulSet to 1 replica";
+  std::vector<std::string> entries;
+  for (const std::string& url : self.peer_urls) entries.push_back(self.name + "=" + url);
+  if (discovery && entries.size() > 1) entries.resize(1);  // --join takes one address per member.
+  return fmt::format("If only this machine is left, restart it with {}={}",
+                     discovery ? "--join" : "--initial-cluster", fmt::join(entries, ","));
+}
+
 Bootstrap::Bootstrap(BootstrapOptions options, const Identity* identity, uint64_t seed)
     : options_(std::move(options)), identity_(*identity), random_(seed) {
   if (discovery_) {
@@ -780,6 +790,13 @@ std::vector<std::string> Bootstrap::MissingForBootstrap() const {
     missing.push_back(
         fmt::format("{} ({}): {}", name, fmt::join(peer.listed.peer_urls, ","), peer.reason));
   }
+  const auto is_silent = [](const auto& entry) {
+    return entry.second.answers.empty() && !entry.second.member;
+  };
+  const bool restores = !options_.backup.empty() || options_.needs_backup;
+  if (restores && !missing.empty() && required_.size() > 1 &&
+      std::ranges::all_of(peers_, is_silent))
+    missing.back() += ". " + HowToRunAlone(discovery_, {options_.name, options_.peer_urls});
   if (!IsCoordinator()) {
     if (missing.empty() && !options_.backup.empty() && !discovery_) {
       missing.push_back(

@@ -115,6 +115,8 @@ struct BackupVerdict {
 NodeStatus StatusOf(const BootstrapOptions& options, const Identity& identity);
 // Builds a process's entry for the bootstrap record from its status. The member ID is left unset.
 InitialMember InitialMemberOf(const NodeStatus& status, const std::vector<std::string>& peer_urls);
+// Tells the operator of `self`, which has a restored backup, how to run without the other members.
+std::string HowToRunAlone(const std::optional<Discovery>& discovery, const ListedMember& self);
 
 class Bootstrap {
  public:

@@ -13,8 +13,9 @@ namespace {
 
 constexpr char kKind[] = "identity";
 // Release 0.3.0 writes formats 1 and 2, which end after `published_urls`. It ignores the fields
-// that format 3 appends, so the file is still readable after a rollback.
-constexpr uint32_t kNewestFormat = 3;
+// that format 3 appends, so the file is still readable after a rollback. Likewise, 0.4.0 ignores
+// the field that format 4 appends.
+constexpr uint32_t kNewestFormat = 4;
 
 void PutUrls(std::string& body, const std::vector<std::string>& urls) {
   PutU32(body, static_cast<uint32_t>(urls.size()));
@@ -130,6 +131,7 @@ std::string EncodeIdentity(const Identity& identity) {
   PutU8(body, identity.on_probation ? 1 : 0);
   PutU64(body, identity.claimed_by);
   PutU64(body, identity.claimed_as);
+  PutU8(body, identity.awaits_second_voter ? 1 : 0);
   return EncodeRecord(record);
 }
 
@@ -153,13 +155,14 @@ absl::StatusOr<Identity> DecodeIdentity(std::string_view bytes, std::string_view
   identity.supersedes = reader.U64();
   identity.superseded_by = reader.U64();
   identity.published_urls = GetUrls(reader);
-  if (record.format >= kNewestFormat) {
+  if (record.format >= 3) {
     identity.listed_urls = GetUrls(reader);
     identity.replaced_urls = GetUrls(reader);
     identity.on_probation = reader.U8() != 0;
     identity.claimed_by = reader.U64();
     identity.claimed_as = reader.U64();
   }
+  if (record.format >= 4) identity.awaits_second_voter = reader.U8() != 0;
   const absl::Status valid = record.WasFullyParsedBy(reader)
                                  ? CheckFields(identity)
                                  : absl::DataLossError("it is truncated or has trailing bytes");

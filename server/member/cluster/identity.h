@@ -109,6 +109,8 @@ struct Identity {
   // added but never started.
   uint64_t claimed_by = 0;
   MemberId claimed_as = 0;
+  // True from a restore until this member first serves clients (server/member/second_voter.h).
+  bool awaits_second_voter = false;
   friend bool operator==(const Identity&, const Identity&) = default;
 
   // The UUID that other processes see. A STALE member already reports `next_uuid`.

@@ -244,6 +244,11 @@ DiskFacts Inspect(rocksdb::Env* env, const MemberOptions& member, const StorageO
   if (data.machine == nullptr) return facts;
   facts.holds = data.Summary();
   facts.ancestors = cluster::DecodeAncestors(data.machine->store().Ancestors());
+  if (const auto restored =
+          RestoreRecord::Read(data.machine->store().Latest(), facts.identity.cluster_id))
+    facts.sources = restored->sources;
+  facts.has_jumped =
+      data.machine->store().applied_state().revision > static_cast<Revision>(kRevisionBump);
   facts.was_written = WasWrittenTo(data);
   return facts;
 }

@@ -17,6 +17,7 @@
 #include "server/member/repair/repair_record.h"
 #include "server/member/restore_sources.h"
 #include "storage/disk/disk_space.h"
+#include "storage/mvcc/restore_record.h"
 #include "storage/snapshot/restore.h"
 
 namespace kv {
@@ -118,6 +119,8 @@ struct DiskFacts {
   // opened.
   raft::Members members;
   cluster::Ancestors ancestors;
+  std::vector<SourceCluster> sources;  // RestoreRecord::sources, or empty if there is no record.
+  bool has_jumped = false;   // The revision is so high that a restore must have raised it.
   bool was_written = false;  // A client has written data, perhaps only into the log.
 
   // The error that keeps the member from voting, or OK.

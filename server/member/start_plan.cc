@@ -8,6 +8,7 @@
 
 #include "base/quoting.h"
 #include "base/status.h"
+#include "base/timeline_id.h"
 #include "server/member/repair/recheck.h"
 #include "server/replica/forward.h"
 #include "storage/disk/disk_error.h"
@@ -290,6 +291,50 @@ bool IsLeftOver(const RestoreOptions& restore, const DiskFacts& facts) {
              restore.revision + static_cast<Revision>(RevisionJump(restore, identity));
 }
 
+// Whether the directory certainly holds neither cluster `wanted` nor a cluster restored from it.
+bool IsUnrelatedTo(uint64_t wanted, const DiskFacts& facts) {
+  const cluster::Identity& identity = facts.identity;
+  if (IsSameCluster(identity.cluster_id, wanted)) return false;
+  // A member whose state is corrupt or has not arrived yet can't tell where its cluster came from.
+  if (!facts.holds || !facts.repair_record.state_corruption.empty() ||
+      cluster::ToPosition(facts.holds->last()) == cluster::kBootstrapPosition)
+    return false;
+  if (facts.sources.empty()) {
+    // kvd 0.3.0 did not record the source of a restore, so accept any cluster that it may have
+    // restored.
+    return !facts.has_jumped &&
+           !(identity.record && cluster::HoldsBackup(identity.record->initial_members()));
+  }
+  // A full list may have dropped its oldest entries.
+  return facts.sources.size() < RestoreRecord::kSourcesMax &&
+         std::ranges::none_of(
+             facts.sources,
+             [wanted](const SourceCluster& source) {
+               return IsSameCluster(source.cluster_id, wanted);
+             });
+}
+
+// Fails if --restore-cluster-id asks for a restore that this member's old data would prevent.
+absl::Status CheckRestoreClusterId(const DiskFacts& facts, const StartOptions& config) {
+  const uint64_t wanted = config.restore.from_cluster_id;
+  // A member that was removed or replaced doesn't serve its old data anyway.
+  const bool would_serve =
+      facts.identity.state == State::kMember && facts.identity.superseded_by == 0;
+  if (wanted == 0 || !would_serve || !IsUnrelatedTo(wanted, facts)) return absl::OkStatus();
+  const std::string& dir = config.storage.configured_dir();
+  return FailedPrecondition(
+      "--restore-cluster-id={0:x} asks for a restore, but {1} contains the data of cluster {2:x}, "
+      "which was not restored from cluster {0:x}. Nothing was changed. Next: to restore, {3}. To "
+      "keep cluster {2:x} instead, {4}",
+      wanted, dir, facts.identity.cluster_id,
+      config.member.in_stateful_set()
+          ? "start all pods with new, empty volumes"
+          : "stop all members, move the files out of their data directories, and start them again",
+      config.member.in_stateful_set()
+          ? "remove the --restore-* flags (restore.enabled=false in the Helm chart)"
+          : "remove the --restore-* flags");
+}
+
 // Decides how a member with data proceeds, once any log or identity corruption is confirmed.
 StartPlan DecideResumeOrRejoin(const DiskFacts& facts, const StartOptions& config) {
   const cluster::Identity& identity = facts.identity;
@@ -362,6 +407,8 @@ StartPlan DecideWithData(const DiskFacts& facts, const StartOptions& config,
             .reason = "possible disk corruption; retrying the read",
             .unreadable = true};
   }
+  if (const absl::Status fits = CheckRestoreClusterId(facts, config); !fits.ok())
+    return CannotUse(fits, config);
   StartPlan plan = DecideResumeOrRejoin(facts, config);
   plan.corruption_confirmed = !corruption.empty();
   plan.unreadable |= corruption.transient();

@@ -146,6 +146,11 @@ absl::Status ReadForce(std::string_view text, Config& config) {
   return CheckName(config.force_name);
 }
 
+absl::Status ReadRevisionJump(std::string_view text, RestoreOptions& options) {
+  options.from_clock = false;
+  return ReadNumber<uint64_t>(text, 0, kRevisionMax, "", options.bump);
+}
+
 // Finds this process in --join: by --name, by its advertised address, or by the host name.
 const ListedMember* OwnJoinEntry(const ConfigSources& sources, const Config& config) {
   const std::vector<Url>& advertised = config.initial_advertise_peer_urls;
@@ -357,9 +362,9 @@ Flags DiscoveryFlags(Config& config) {
        "backup file or URL to bootstrap from, or \"-\" to wait for a file to be uploaded; requires "
        "--join or Kubernetes",
        "none", kRecovery},
-      {"restore-bump-revision", IntoNumber(config.node.restore.options.bump, 0, uint64_t{1} << 62),
+      {"restore-bump-revision", Into(config.node.restore.options, ReadRevisionJump),
        "number added to the backup's revision on restore; older revisions appear compacted",
-       "1000000000", kRecovery},
+       "a jump based on the time", kRecovery},
 
       {"shutdown-delay", Into(config.stop.delay, ReadDuration, absl::ZeroDuration()),
        "how long to serve clients after SIGTERM while reporting \"not ready\"", "0s", kStopping},

@@ -359,7 +359,7 @@ void RecoveryRun::Restore(uint64_t cluster_id, const backup::Target& target) {
                                       .target = target,
                                       .max_cluster_version = cluster_.options().max_cluster_version,
                                       .open_database = first.disk->opener()};
-  RestoreOptions order{.bump = kRevisionBump, .mark_compacted = true};
+  RestoreOptions order{.bump = kRevisionBump, .mark_compacted = true, .from_clock = true};
   KV_CHECK(backup::BeginAboveClusters(store_, order).ok());
   const auto restored =
       PrepareRestore(options.env, backup::ReadRepository(planner, options), "/data", order);

@@ -110,11 +110,11 @@ def restored(cluster, backup, before, old_id, lease):
     assert after["count"] == KEYS + 3
     if before:
         assert after["kvs"] == before["kvs"]
-        assert after["header"]["revision"] == before["header"]["revision"] + BUMP
+        assert after["header"]["revision"] > before["header"]["revision"] + BUMP
     left = cluster.kvctl("lease", "timetolive", lease, "--keys", endpoints=first.endpoint).stdout
     assert "attached keys([leased])" in left
 
-    old = after["header"]["revision"] - BUMP
+    old = after["header"]["revision"] - 1
     refused = cluster.kvctl("get", "leased", f"--rev={old}", check=False)
     assert "required revision has been compacted" in refused.stderr
     watched = cluster.kvctl("watch", "leased", f"--rev={old}", check=False)

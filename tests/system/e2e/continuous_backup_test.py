@@ -171,7 +171,7 @@ def test_each_restore_begins_above_all_clusters_under_the_url(saved):
 
     def check(cluster):
         revisions.append(write(cluster.start(), "put", "k", "v"))
-        assert revisions[-1] > revisions[-2] + BUMP // 2
+        assert revisions[-1] > revisions[-2] + 1000
 
     def restore(member):
         return json.loads(
@@ -202,7 +202,7 @@ def test_each_restore_begins_above_all_clusters_under_the_url(saved):
         write(first, "put", "k", "later")
         printed.append(restore(second.members[2]))
         check(second)
-        assert printed == [revisions[-1]] * 3
+        assert revisions[-2] < min(printed) and max(printed) <= revisions[-1]
     with joiners(1, flags=[*flags(saved.url), f"--restore-from={file}", "--initial-cluster-state=new"]) as cluster:
         check(cluster)
     for head in saved.store.glob("*/head"):

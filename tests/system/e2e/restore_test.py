@@ -124,16 +124,6 @@ def test_restored_disks_found_a_cluster_although_their_settings_say_existing(bac
     check_one_cluster(cluster.start())
 
 
-def test_kvctl_says_how_a_second_restore_begins_above_the_first(backups, new_cluster):
-    first = new_cluster(1)
-    second = new_cluster(1)
-    restore_member(first.members[0], backups["tuesday"])
-    advice = re.search(r"--bump-revision=\d+", restore(backups["monday"], second.members[0].data_dir).stdout)
-    restore_member(second.members[0], backups["monday"], advice[0])
-    earlier, later = (cluster.start().members[0].status()["header"]["revision"] for cluster in (first, second))
-    assert earlier < later
-
-
 def test_a_list_of_one_makes_a_cluster_of_one(backups, new_cluster):
     with joiners(1) as cluster:
         restore_member(cluster.members[0], backups["monday"])

@@ -221,10 +221,11 @@ def test_empty_members_wait_beside_their_backup_or_restore_it(new_cluster, stack
         member.stop()
     cluster.flags.append(RESTORE)
     assert cluster.start().kvctl("get", "k").stdout == "first"
-    assert put_into_backup(cluster, "second") > 10**9
+    second = put_into_backup(cluster, "second")
+    assert second > 10**9
     lose_disks(cluster)
     assert cluster.start().kvctl("get", "k").stdout == "second"
-    assert put_into_backup(cluster, "third") > 2 * 10**9
+    assert put_into_backup(cluster, "third") > second + 1000
 
 
 def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):

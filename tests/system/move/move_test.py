@@ -182,12 +182,13 @@ def test_a_member_streams_the_same_file_as_convert_writes(folder):
 
 def test_by_default_the_revision_is_raised_and_the_history_is_compacted(folder):
     expected = newest(recorded())
-    file = backup(folder)
+    file, revisions = backup(folder), []
     for bump in [], ["--bump-revision=0"]:  # The second one restores the converted first one.
         with single() as kvd:
             snapshot("restore", file, "--data-dir", kvd.members[0].data_dir, *bump)
             store = started(kvd.members[0])
-            assert store.revision() == int(expected["header"]) + 10**9
+            revisions.append(store.revision())
+            assert revisions[0] == revisions[-1] > int(expected["header"]) + 10**9
             assert store.call("kv/range", key="AA==", range_end="AA==")["kvs"] == expected["kvs"]
             assert "compacted" in store.ask("kv/range", key=b64("a"), revision=expected["header"])["error"]
             file = folder / f"converted{len(bump)}"

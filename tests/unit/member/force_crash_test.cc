@@ -134,7 +134,7 @@ std::string FaultOf(Members& members, const Lost& lost) {
     if (value != fmt::format("value {}", i)) return fmt::format("key{} is \"{}\"", i, value);
   }
   const AppliedState head = node.store().applied_state();
-  const Revision base = lost.revision + static_cast<Revision>(kRevisionBump);
+  const Revision base = FirstRevisionAt(MemberOptions().now(), lost.revision);
   if (head.revision < base) return fmt::format("revision {} is rewound", head.revision);
   if (head.compacted != base) return fmt::format("it is compacted to {}", head.compacted);
   const cluster::Identity& identity = node.identity();

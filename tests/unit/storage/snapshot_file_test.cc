@@ -174,6 +174,23 @@ TEST_CASE("a backup file appears only when it is complete and its checksum is ri
   CHECK(!FileExists(disk.env(), "/bad.part").value());
 }
 
+TEST_CASE("the first revision grows with the time, and fits in 14 digits with any clock") {
+  constexpr Revision kLimit = 100'000'000'000'000;
+  const absl::Time start = absl::FromUnixSeconds(1'800'000'000);
+  for (const int years : {-57, 0, 25, 100}) {
+    for (const Revision known : {Revision{1}, FirstRevisionAt(start, 1), kLimit / 10 * 9}) {
+      const absl::Time now = start + absl::Hours(24 * 365) * years;
+      const Revision first = FirstRevisionAt(now, known);
+      CHECK(first > known);
+      CHECK(first < kLimit);
+      CHECK(FirstRevisionAt(now + absl::Seconds(1), known) != first);
+    }
+  }
+  // Restoring an old backup still exceeds a recent restore of a newer one.
+  const Revision second = FirstRevisionAt(start + absl::Seconds(1), FirstRevisionAt(start, 1) + 9);
+  CHECK(FirstRevisionAt(start + absl::Seconds(2), 1) == second + 100'000);
+}
+
 TEST_CASE("a backup is only restored into an empty directory") {
   FaultDisk disk;
   WriteFile(disk, "/b", MakeBackup(disk));

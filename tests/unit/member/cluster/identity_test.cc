@@ -62,7 +62,9 @@ std::vector<Identity> Samples() {
   claimed.on_probation = true;
   claimed.claimed_by = 0x99;
   claimed.claimed_as = 3;
-  return {Blank(), Promised(), Member(), joined, removed, stale, moved, claimed};
+  Identity restored = Member();
+  restored.awaits_second_voter = true;
+  return {Blank(), Promised(), Member(), joined, removed, stale, moved, claimed, restored};
 }
 
 TEST_CASE("every identity reads back as it was written") {

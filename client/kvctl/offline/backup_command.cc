@@ -228,9 +228,9 @@ std::vector<Command> ReplayCommands() {
       .text =
           "Restores the latest state, or the state at --to-time or --to-revision. If that\n"
           "isn't possible, the error lists the restorable ranges. Restore on one member,\n"
-          "leave the other data directories empty, and start all members. kvctl raises the\n"
-          "revision by a multiple of --bump-revision, so that it is well above the revision\n"
-          "of any cluster backed up at this URL.\n\n"
+          "leave the other data directories empty, and start all members. The new cluster's\n"
+          "revision is above that of any cluster backed up at this URL. With --bump-revision,\n"
+          "it rises by a multiple of that number.\n\n"
           "Examples:\n"
           "  kvctl backup restore s3://bucket/prefix --key-file backup.key --data-dir "
           "/var/lib/kvd\n"

@@ -698,16 +698,16 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
       std::ssize(uuids) != record.initial_members_size()) {
     return FailedPrecondition("the bootstrap record has a duplicate ID or disk, or an ID of 0");
   }
+  if (options_.restore_above != 0 && record.first_revision() <= options_.restore_above) {
+    return FailedPrecondition(
+        "\"{}\" has not chosen a revision for the restored cluster; upgrade it to kvd {}",
+        record.initial_members(0).name(), options_.version);
+  }
   const InitialMember& self = *FindInitialMember(record, options_.name);
   if (self.node_uuid() != identity_.node_uuid || self.backup() != options_.backup) {
     return FailedPrecondition("the disk of \"{}\" was replaced", options_.name);
   }
   const InitialMember& proposer = record.initial_members(0);
-  if (options_.restore_above != 0 && record.first_revision() <= options_.restore_above) {
-    return FailedPrecondition(
-        "\"{}\" has not chosen a revision for the restored cluster; upgrade it to kvd {}",
-        proposer.name(), options_.version);
-  }
   RETURN_IF_ERROR(CheckNoOtherPromise(proposer.node_uuid()));
   if (identity_.state == State::kPromised && *identity_.record != record &&
       identity_.record->initial_members(0).node_uuid() == proposer.node_uuid() &&

@@ -1,5 +1,7 @@
 #include "client/lease_keeper.h"
 
+#include <time.h>
+
 #include <algorithm>
 #include <condition_variable>
 #include <mutex>
@@ -22,6 +24,12 @@ CallResult<pb::LeaseKeepAliveResponse> RenewLease(RpcClient* client, int64_t id,
   // Send a hedged request, because a member that is cut off from the leader may not respond before
   // a short TTL runs out.
   return client->HedgeAndWait(kLeaseKeepAlive, request, options);
+}
+
+LeaseKeeper::Clock::time_point LeaseKeeper::Clock::now() {
+  timespec now{};
+  clock_gettime(CLOCK_MONOTONIC_RAW, &now);
+  return time_point(absl::ToChronoNanoseconds(absl::DurationFromTimespec(now)));
 }
 
 LeaseKeeper::LeaseKeeper(RpcClient* client, int64_t id, Options options)

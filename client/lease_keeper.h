@@ -49,7 +49,12 @@ class LeaseKeeper {
   absl::Duration left() const { return absl::FromChrono(earliest_expiry_.load() - Clock::now()); }
 
  private:
-  using Clock = std::chrono::steady_clock;
+  // Like steady_clock, but a time daemon can't slow it down, which would make left() too large.
+  struct Clock {
+    using duration = std::chrono::nanoseconds;
+    using time_point = std::chrono::time_point<Clock, duration>;
+    static time_point now();
+  };
 
   void Run(const std::stop_token& stop);
   absl::Status RenewUntilEnd(const std::stop_token& stop);

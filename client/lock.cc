@@ -72,7 +72,8 @@ struct Lease::State {
     std::unique_lock lock(mutex);
     while (!lost && keeper.left() > absl::ZeroDuration()) {
       if (done || stop.stop_requested() || SteadyTime() >= deadline) return false;
-      const absl::Duration pause = std::min(deadline - SteadyTime(), keeper.left());
+      // Wake up early, because the timer's clock may be slewed to run up to 10% slow.
+      const absl::Duration pause = std::min(deadline - SteadyTime(), keeper.left() * 0.9);
       changed.wait_for(lock, stop, absl::ToChronoNanoseconds(pause), [&] { return lost || done; });
     }
     lost = true;

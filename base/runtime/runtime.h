@@ -58,6 +58,10 @@ class Runtime {
   // Returns the time of a monotonic clock that also runs while the host is suspended. Use it for
   // all timeouts; only the expiry of tokens and certificates depends on the wall clock.
   virtual absl::Duration Uptime() = 0;
+  // Like Uptime, but from a clock that a time daemon can't speed up or slow down (slew). Use it for
+  // promises about real time, such as a lease's TTL. Timers follow the slewed clock and may fire
+  // early by this one, so read it again when they do. Don't compare its values with Uptime's.
+  virtual absl::Duration UnslewedUptime() { return Uptime(); }
   virtual uint64_t Random() = 0;
   // Returns how often the calling thread has blocked so far, usually on the disk. Use it only to
   // decide how many reads to run in parallel. Costs a system call.

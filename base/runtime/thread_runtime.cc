@@ -4,6 +4,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "base/check.h"
@@ -12,17 +13,32 @@
 namespace kv {
 namespace {
 
-absl::Duration SinceBoot() {
+absl::Duration ReadClock(clockid_t clock) {
   timespec now{};
-  clock_gettime(CLOCK_BOOTTIME, &now);
+  clock_gettime(clock, &now);
   return absl::DurationFromTimespec(now);
 }
+
+absl::Duration SinceBoot() { return ReadClock(CLOCK_BOOTTIME); }
 
 }  // namespace
 
 ThreadRuntime::ThreadRuntime(bool busy_poll) : start_(SinceBoot()), busy_poll_(busy_poll) {}
 
 absl::Duration ThreadRuntime::Uptime() { return SinceBoot() - start_; }
+
+// CLOCK_MONOTONIC_RAW is the only clock that isn't slewed, but it stops while the host is
+// suspended. The suspended time is the difference between the other two clocks, which are slewed
+// alike. Reading them in this order can only underestimate it, so the largest value so far is the
+// best one.
+absl::Duration ThreadRuntime::UnslewedUptime() {
+  const absl::Duration since_boot = SinceBoot();
+  const int64_t measured = absl::ToInt64Nanoseconds(since_boot - ReadClock(CLOCK_MONOTONIC));
+  int64_t known = suspended_nanos_;
+  while (known < measured && !suspended_nanos_.compare_exchange_weak(known, measured)) {
+  }
+  return ReadClock(CLOCK_MONOTONIC_RAW) + absl::Nanoseconds(std::max(known, measured));
+}
 
 uint64_t ThreadRuntime::Random() {
   uint64_t drawn = 0;

@@ -2,6 +2,8 @@
 // the server's own threads are started here.
 #pragma once
 
+#include <atomic>
+#include <cstdint>
 #include <memory>
 #include <mutex>
 #include <optional>
@@ -18,6 +20,7 @@ class ThreadRuntime final : public Runtime {
   explicit ThreadRuntime(bool busy_poll = false);
 
   absl::Duration Uptime() override;
+  absl::Duration UnslewedUptime() override;
   uint64_t Random() override;
   uint64_t ThreadSleeps() override;
   using Runtime::NewLoop;
@@ -28,7 +31,8 @@ class ThreadRuntime final : public Runtime {
  private:
   WorkerPool& pool();  // Created lazily, because the pool starts a thread.
 
-  const absl::Duration start_;  // The value of CLOCK_BOOTTIME at construction.
+  const absl::Duration start_;                // The value of CLOCK_BOOTTIME at construction.
+  std::atomic<int64_t> suspended_nanos_ = 0;  // How long the host has been suspended since boot.
   const bool busy_poll_;
   std::once_flag has_pool_;
   std::optional<WorkerPool> pool_;

@@ -109,7 +109,7 @@ class LeaseManager {
     std::optional<Index> as_of = {};         // See TimeLeft.
   };
   struct Request : Query {
-    absl::Duration deadline;  // An instant on the clock of Runtime::Uptime.
+    absl::Duration deadline;  // A value of Now().
     Completion<LeaseResult> completion;
   };
   // Answers a forwarded Renew or TimeLeft of another member.
@@ -136,9 +136,10 @@ class LeaseManager {
   void OnExpired(uint64_t term, const std::vector<Lease>& leases,
                  const ProposalResult& result) KV_LEASE_LOOP;
   void ExpireAgain(const std::vector<Lease>& leases) KV_LEASE_LOOP;
+  void ExpireLater(std::vector<Lease> leases) KV_LEASE_LOOP;
   void Checkpoint() KV_LEASE_LOOP;
 #undef KV_LEASE_LOOP
-  absl::Duration Now() const { return runtime_.Uptime(); }
+  absl::Duration Now() const { return runtime_.UnslewedUptime(); }
   bool LeadsIn(uint64_t term) const;
 
   Runtime& runtime_;

@@ -6,14 +6,14 @@
 // lease to its full TTL.
 //
 // The leader waits 0.5% longer than the TTL to allow for clock drift between itself and the client.
-// Quartz clocks differ by less than 0.02% and ntpd slews by at most 0.05%, but chrony can slew by
-// 8% unless `maxslewrate` is lowered. With excess drift, an unrenewed lease expires early, so two
-// lock holders may overlap. Data, and leases that are renewed in time, don't depend on clocks.
+// Quartz clocks differ by less than 0.02%, and the leader's clock is exempt from slewing, which can
+// reach 8% with chrony. With excess drift, an unrenewed lease expires early, so two lock holders
+// may overlap. Data, and leases that are renewed in time, don't depend on clocks.
 //
 // Keys with a TTL share "TTL leases" (ttl_leases.h). Such a lease is first open to new keys for a
 // short window, and while it is open, its deadline is the end of that window.
 //
-// All times are Runtime::Uptime values. Not thread-safe; owned by LeaseManager.
+// All times are Runtime::UnslewedUptime values. Not thread-safe; owned by LeaseManager.
 #pragma once
 
 #include <cstddef>

@@ -28,6 +28,9 @@ constexpr size_t kRowsPerCompactionStep = 256;
 constexpr size_t kCompactionRowsPerChange = 4;
 constexpr absl::Duration kCompactionPause = absl::Milliseconds(30);
 
+// Compaction writes a tombstone for each row. It waits unless a flush would leave this much space.
+constexpr uint64_t kCompactionStepRoomBytes = uint64_t{3} << 20;
+
 // Returns the CheckedState of `latest`. The hash is computed lazily, and the result holds on to the
 // view only until then.
 KvBackend::CheckedState CheckedStateOf(const View& latest) {
@@ -86,7 +89,7 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
   }
 
   // Runs Mvcc::Reclaim on a worker thread, unless the previous Reclaim is still running. Also
-  // continues a compaction that an error has interrupted.
+  // continues a compaction that an error or a full disk has interrupted.
   void Reclaim(Mvcc::Space space) {
     if (interrupted_.exchange(false)) Start();
     if (reclaiming_.exchange(true)) return;
@@ -143,9 +146,10 @@ class KvBackend::Compactions : public std::enable_shared_from_this<Compactions> 
         return;
       }
     }
-    const absl::StatusOr<bool> more = store->CompactStep(kRowsPerCompactionStep);
+    const bool has_room = store->database().HasRoomToFlush(kCompactionStepRoomBytes);
+    const absl::StatusOr<bool> more = has_room ? store->CompactStep(kRowsPerCompactionStep) : false;
     ReportIfFailed(store, more.status());
-    interrupted_ = !more.ok();
+    interrupted_ = !more.ok() || !has_room;
     AnswerWaiters();
     bool pause_first = false;
     {
@@ -229,6 +233,9 @@ void KvBackend::Reclaim(Mvcc::Space space) {
 }
 
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
+  if (!mvcc()->database().HasRoomToFlush()) {
+    return ResourceExhausted("cannot copy the state: not enough disk space to flush it first");
+  }
   // Verify the checksums of newly written large values. A restore has no options_.corruption and
   // skips this, because a single corrupt value must not make it fail.
   if (options_.corruption && store_.health() == raft::Health::kHealthy) {

@@ -83,6 +83,7 @@ class KvStateMachine final : public StateMachine {
   Index applying() const override { return store_.applying(); }
   uint32_t cluster_version() const override { return store_.cluster_version(); }
   uint64_t data_bytes() const override { return store_.data_bytes(); }
+  uint64_t unflushed_bytes() const override { return store_.mvcc()->database().UnflushedBytes(); }
   raft::Members members() const override { return store_.members(); }
 
   // Like KvBackend::Copy, but then applies `entries` to the copy. They must start right after

@@ -27,7 +27,7 @@ constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
 // How long a renewal waits for the entry that clears the lease's checkpoint to commit. This is
 // short so that renewals are still answered when the log is full.
 constexpr absl::Duration kClearCheckpointTimeout = absl::Seconds(1);
-// The delay before retrying an expiry that an alarm has blocked.
+// The delay before retrying an expiry that an alarm or low disk space has blocked.
 constexpr absl::Duration kBlockedExpiryRetryInterval = absl::Seconds(1);
 // These limits keep a mass expiry from crowding out client writes.
 constexpr size_t kLeasesPerExpiry = 500;
@@ -250,6 +250,8 @@ void LeaseManager::Expire() {
   while (established_ && expiries_in_flight_ < kExpiriesInFlight) {
     std::vector<Lease> leases = lessor_.TakeExpired(Now(), kLeasesPerExpiry);
     if (leases.empty()) return;
+    ExpireLater(expiry_budget_.Defer(leases, *store_.mvcc(), replica_.Status(), Now()));
+    if (leases.empty()) return;
     ++expiries_in_flight_;
     std::string command = ExpiryCommand(term_, leases);
     replica_.Propose(std::move(command), kProposeTimeout,
@@ -277,13 +279,17 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
   if (result.error == ReplicaError::kNone) {
     // The command was committed, but the state machine rejected it because of an alarm.
     COVER("lease.expiry_refused");
-    loop_->PostAfter(kBlockedExpiryRetryInterval, [this, term, leases] {
-      loop_->AssertCurrent();
-      if (term == term_ && established_) ExpireAgain(leases);
-    });
-    return;
+    return ExpireLater(leases);
   }
   ExpireAgain(leases);
+}
+
+void LeaseManager::ExpireLater(std::vector<Lease> leases) {
+  if (leases.empty()) return;
+  loop_->PostAfter(kBlockedExpiryRetryInterval, [this, term = term_, leases = std::move(leases)] {
+    loop_->AssertCurrent();
+    if (term == term_ && established_) ExpireAgain(leases);
+  });
 }
 
 void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {

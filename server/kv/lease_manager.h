@@ -25,6 +25,7 @@
 #include "base/runtime/completion.h"
 #include "base/runtime/loop_handle.h"
 #include "base/runtime/runtime.h"
+#include "server/kv/expiry_budget.h"
 #include "server/kv/lease_commands.h"
 #include "server/kv/lessor.h"
 #include "server/kv/permissions.h"
@@ -155,6 +156,7 @@ class LeaseManager {
   std::atomic<bool> listening_ = false;
 
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);
+  ExpiryBudget expiry_budget_ ABSL_GUARDED_BY(*loop_);
   UnappliedLeases unapplied_ ABSL_GUARDED_BY(*loop_);
   uint64_t term_ ABSL_GUARDED_BY(*loop_) = 0;         // The term in which this member leads, or 0.
   bool established_ ABSL_GUARDED_BY(*loop_) = false;  // Whether lessor_ has loaded the leases.

@@ -22,12 +22,13 @@ constexpr absl::Duration kSlowReportInterval = absl::Minutes(1);  // Minimum tim
 }  // namespace
 
 Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
-                 raft::Core& core, LogWriter& log)
+                 raft::Core& core, LogWriter& log, const StatusBoard& board)
     : options_(options),
       parts_(parts),
       loop_(loop),
       core_(core),
       log_(log),
+      board_(board),
       pacer_(options.raft.max_log_bytes),
       flushed_(core.log().base().index),
       flush_loop_(parts.runtime->NewSequence("kvd-flush")) {}
@@ -43,6 +44,12 @@ uint64_t Flusher::BytesPerFlush() const {
   return bytes - bytes / 4 * jitter_ / kJitterSteps;
 }
 
+// A flush that runs out of space ends the process, so one that can wait must check this first.
+bool Flusher::HasRoomFor(uint64_t bytes) const {
+  const std::optional<DiskSpace> disk = board_.disk();
+  return !disk || disk->free >= bytes;
+}
+
 void Flusher::FlushIfDue(bool log_full) {
   const Index flushed = std::max(flushed_, core_.log().base().index);
   if (pacer_.flushing() || core_.applied() <= flushed) return;
@@ -50,6 +57,7 @@ void Flusher::FlushIfDue(bool log_full) {
   const uint64_t unflushed_bytes = core_.log().BytesIn(flushed, core_.applied());
   flush_deadline_ = std::min(flush_deadline_, loop_.Now() + kUnflushedAgeMax);
   if (unflushed_bytes < BytesPerFlush() && !log_full && loop_.Now() < flush_deadline_) return;
+  if (!log_full && !HasRoomFor(parts_.machine->unflushed_bytes())) return;
   flush_deadline_ = absl::InfiniteDuration();
   jitter_ = parts_.runtime->Random() % kJitterSteps;
   pacer_.FlushBegins(unflushed_bytes, loop_.Now());
@@ -91,7 +99,9 @@ void Flusher::OnTick() {
     last_append_at_ = loop_.Now();
   } else if (loop_.Now() - last_append_at_ >= kIdleFlushDelay) {
     last_append_at_ = absl::InfiniteDuration();
-    if (log_.Memory().write_buffers >= kIdleBufferBytes) log_.ReleaseBuffers();
+    // Leave room for the state's flush, which may run at the same time.
+    const uint64_t bytes = core_.log().bytes() + parts_.machine->unflushed_bytes();
+    if (log_.Memory().write_buffers >= kIdleBufferBytes && HasRoomFor(bytes)) log_.ReleaseBuffers();
   }
   data_bytes_ = parts_.machine->data_bytes();
   core_.SetDataBytes(data_bytes_);

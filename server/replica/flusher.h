@@ -9,15 +9,17 @@
 #include "server/replica/pacer.h"
 #include "server/replica/raft_loop.h"
 #include "server/replica/replica_parts.h"
+#include "server/replica/status_board.h"
 
 namespace kv {
 
 class Flusher {
  public:
   Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
-          raft::Core& core, LogWriter& log);
+          raft::Core& core, LogWriter& log, const StatusBoard& board);
 
   // Starts a flush if enough applied entries are unflushed, if they are old, or if the log is full.
+  // Only in the last case does it start one that may not fit on the disk.
   void FlushIfDue(bool log_full);
   // Flushes and drops the entries through `index` as soon as possible.
   void DropEarly(Index index);
@@ -29,6 +31,7 @@ class Flusher {
 
  private:
   uint64_t BytesPerFlush() const;
+  bool HasRoomFor(uint64_t bytes) const;
   void ReportSlowFollowers();
 
   const ReplicaOptions& options_;
@@ -36,6 +39,7 @@ class Flusher {
   RaftLoop& loop_;
   raft::Core& core_;
   LogWriter& log_;
+  const StatusBoard& board_;
   Pacer pacer_;
   Index flushed_;            // The state machine is flushed through this index.
   uint64_t data_bytes_ = 0;  // The state machine's size at the last tick.

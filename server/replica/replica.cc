@@ -92,7 +92,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   applier_ = std::make_unique<Applier>(parts_, [this](Position applied) {
     if (apply_progress_.Advance(applied.index)) loop_->WakeUp();
   });
-  flusher_ = std::make_unique<Flusher>(options_, parts_, *loop_, core_, *log_);
+  flusher_ = std::make_unique<Flusher>(options_, parts_, *loop_, core_, *log_, *board_);
   snapshots_ = std::make_unique<Snapshots>(options_, parts_, *loop_, core_);
   peers_ = std::make_unique<PeerDirectory>(self_, *parts_.network, *loop_, core_);
   proposals_ = std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_);

@@ -92,6 +92,8 @@ class StateMachine {
   virtual absl::StatusOr<Position> Durable() const = 0;
   virtual uint64_t data_bytes() const = 0;    // Thread-safe. Never waits for the disk.
   virtual raft::Members members() const = 0;  // The configuration at applied(). Thread-safe.
+  // About how much disk space Flush would need. Thread-safe. Never waits for the disk.
+  virtual uint64_t unflushed_bytes() const { return 0; }
   // Advances Durable(). Returns DataLoss if the state is corrupt. Thread-safe.
   virtual absl::Status Flush() = 0;
   // Writes a snapshot at applied() or a later position to the new directory `path`. Thread-safe.

@@ -211,6 +211,16 @@ class Database {
   virtual absl::Status Write(const WriteSet& writes, Sync sync) = 0;
   // Makes all earlier writes durable. Thread-safe.
   virtual absl::Status Flush() = 0;
+  // The free space on the database's disk, or nullopt if it has no disk. Thread-safe.
+  virtual std::optional<uint64_t> FreeBytes() const { return std::nullopt; }
+  // About how much disk space a flush would need now. 0 with a write-ahead log, because a flush
+  // then frees that log. Never waits for the disk. Thread-safe.
+  virtual uint64_t UnflushedBytes() const { return 0; }
+  // Whether a flush would succeed after writing `more_bytes`. A failed flush ends the process, so
+  // work that can wait must check this before it writes or flushes. Thread-safe.
+  bool HasRoomToFlush(uint64_t more_bytes = 0) const {
+    return FreeBytes().value_or(UINT64_MAX) >= UnflushedBytes() + more_bytes;
+  }
   // Starts a flush that frees the write buffers, unless one is running. Thread-safe.
   virtual absl::Status ReleaseBuffers() = 0;
   // Copies the durable state to the new directory `path` (which must not exist) and syncs it. Uses
@@ -224,9 +234,12 @@ class Database {
   virtual void CheckSourceFiles(const absl::Status& /*error*/) const {}
   // Frees the disk space of deleted rows by flushing and then starting a background compaction.
   // Each call pushes the data one level further down, and may block while one file per column
-  // family is compacted. Does nothing and returns false if a compaction is already running. The
-  // database must have no write-ahead log.
+  // family is compacted. Does nothing and returns false if a compaction is already running or there
+  // is no room to flush. The database must have no write-ahead log.
   virtual absl::StatusOr<bool> Reclaim() = 0;
+  // A compaction that runs out of space is abandoned, and compactions pause. Call this about once a
+  // second to retry them, with a backoff, and always from one thread at a time.
+  virtual absl::Status RetryCompactions() { return absl::OkStatus(); }
   // Begins a PurgePass. The pass can't finish while a view from before the last write exists. Run
   // only one pass at a time.
   virtual std::unique_ptr<PurgePass> Purge() { return std::make_unique<PurgePass>(); }
@@ -259,7 +272,8 @@ struct DatabaseOptions {
 
   bool create_if_missing = true;
   bool read_only = false;  // If true, no file is modified, and Write silently discards its changes.
-  // Called once, from any thread, if a background write fails. The owner must then terminate.
+  // Called once, from any thread, if a background write fails, unless it is a compaction that
+  // runs out of space. The owner must then terminate.
   std::function<void(const absl::Status&)> on_background_error;
   // Called from any thread, whenever an operation or a compaction of the open database finds a
   // corrupt, missing or unreadable file. The error is DataLoss and names the file. Must not block.

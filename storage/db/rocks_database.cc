@@ -29,6 +29,7 @@
 #include "base/descriptors.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "storage/db/compaction_space.h"
 #include "storage/db/database.h"
 #include "storage/db/empty_ranges.h"
 #include "storage/db/file_ledger.h"
@@ -37,6 +38,7 @@
 #include "storage/db/purge.h"
 #include "storage/disk/checked_file.h"
 #include "storage/disk/disk_error.h"
+#include "storage/disk/disk_space.h"
 #include "storage/disk/files.h"
 #include "storage/disk/pinned_directory.h"
 
@@ -80,6 +82,19 @@ constexpr size_t kHistoryFilesForFlushMax = 32;
 constexpr size_t kHugeKeyBytes = size_t{256} << 10;
 // An SST file is marked for compaction if any window of this many rows is half tombstones.
 constexpr size_t kDeletionWindow = 8192;
+// The share of a state memtable that its Bloom filter takes.
+constexpr double kMemtableFilterRatio = 0.07;
+// The free space that compactions leave for the Raft log, on top of what the next flush needs.
+constexpr uint64_t kCompactionReserveBytes = uint64_t{6} << 20;
+// After running out of space, compactions pause for this many calls of RetryCompactions. The pause
+// doubles while they keep failing.
+constexpr int kPauseCallsMin = 2;
+constexpr int kPauseCallsMax = 64;
+
+// The size of a state memtable. The replica flushes the state after about memtable_bytes of log
+// entries. Make the buffer 50% larger, because if RocksDB flushed on its own just before that,
+// every other file would be tiny.
+size_t StateBufferBytes(const DatabaseOptions& options) { return options.memtable_bytes / 2 * 3; }
 
 rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
   rocksdb::BlockBasedTableOptions table;
@@ -104,11 +119,9 @@ rocksdb::BlockBasedTableOptions TableOptions(const DatabaseOptions& options) {
 void SetStateOptions(const DatabaseOptions& options, rocksdb::Options& rocks) {
   // This limit covers both column families, with two memtables each.
   rocks.db_write_buffer_size = 2 * options.memtable_bytes;
-  // The replica flushes the state after about memtable_bytes of log entries. Make the buffer 50%
-  // larger, because if RocksDB flushed on its own just before that, every other file would be tiny.
-  rocks.write_buffer_size = options.memtable_bytes / 2 * 3;
+  rocks.write_buffer_size = StateBufferBytes(options);
   rocks.comparator = StateComparator();
-  rocks.memtable_prefix_bloom_size_ratio = 0.07;
+  rocks.memtable_prefix_bloom_size_ratio = kMemtableFilterRatio;
   rocks.memtable_whole_key_filtering = true;
   // Speed up memtable inserts by remembering the last position for each two-byte key prefix (the
   // table and the next byte). This helps because a batch is sorted within each table, except for
@@ -232,8 +245,10 @@ struct OpenDatabase {
   const std::string path;
   const DatabaseOptions configured;
   const std::shared_ptr<FileLedger> ledger;
+  const std::shared_ptr<CompactionSpace> compaction_space;
   EnvWithFiles env;
-  std::atomic<bool> compaction_failed = false;
+  std::atomic<bool> compaction_failed = false;  // A compaction has found corruption.
+  std::atomic<bool> compaction_lacked_space = false;
   // True once the Database is destroyed. From then on the files may be gone, even if views remain.
   std::atomic<bool> closed = false;
   Mutex mutex;
@@ -254,7 +269,9 @@ struct OpenDatabase {
       : path(std::move(directory)),
         configured(std::move(options)),
         ledger(std::make_shared<FileLedger>(disk, path)),
-        env(disk, ledger) {
+        compaction_space(
+            std::make_shared<CompactionSpace>(ledger, [this] { return BytesForCompactions(); })),
+        env(disk, compaction_space) {
     ++count;
   }
   ~OpenDatabase() {
@@ -276,6 +293,22 @@ struct OpenDatabase {
     return !configured.write_ahead_log && !key.starts_with(kHistoryTable);
   }
 
+  uint64_t FreeBytes() { return FreeDiskBytes(&env, path); }
+  uint64_t UnflushedBytes() const {
+    using Properties = rocksdb::DB::Properties;
+    if (configured.write_ahead_log) return 0;
+    uint64_t bytes = 0;
+    db->GetAggregatedIntProperty(Properties::kCurSizeAllMemTables, &bytes);
+    const auto filter_bytes = static_cast<uint64_t>(
+        kMemtableFilterRatio * static_cast<double>(StateBufferBytes(configured)));
+    return bytes - std::min(bytes, filter_bytes);
+  }
+  uint64_t BytesForCompactions() {
+    const uint64_t free = FreeBytes();
+    const MutexLock lock(mutex);  // Compactions also run while `db` is being opened and closed.
+    return free - std::min(free, kCompactionReserveBytes + (running ? UnflushedBytes() : 0));
+  }
+
   // Disables auto compactions, because RocksDB would otherwise retry a failed one every second and
   // stall writes. This runs on another thread to avoid a deadlock: SetOptions waits for the writer,
   // which may be waiting for the calling thread.
@@ -288,7 +321,6 @@ struct OpenDatabase {
     });
   }
   absl::Status ResumeCompactions() {
-    if (!compaction_failed.exchange(false)) return absl::OkStatus();
     std::map<size_t, std::future<void>> stopped;
     {
       const MutexLock lock(mutex);
@@ -393,7 +425,17 @@ class BackgroundErrors : public rocksdb::EventListener {
   explicit BackgroundErrors(OpenDatabase& open) : open_(open) {}
 
   void OnCompactionCompleted(rocksdb::DB*, const rocksdb::CompactionJobInfo& job) override {
-    if (ShowsCorruption(job.status)) open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
+    // Leave it to RocksDB to retry the compactions of the Raft log, which are small.
+    const bool lacked_space = !open_.configured.write_ahead_log && LacksSpaceForOutput(job.status);
+    if (!lacked_space && !ShowsCorruption(job.status)) return;
+    open_.StopCompactions(job.cf_name == kHistoryFamily ? 1 : 0);
+    if (lacked_space) open_.compaction_lacked_space = true;
+  }
+
+  void OnTableFileCreationStarted(const rocksdb::TableFileCreationBriefInfo& file) override {
+    if (file.reason == rocksdb::TableFileCreationReason::kCompaction) {
+      open_.compaction_space->ExpectOutput(file.file_path);
+    }
   }
 
   void OnBackgroundError(rocksdb::BackgroundErrorReason reason, rocksdb::Status* error) override {
@@ -404,6 +446,10 @@ class BackgroundErrors : public rocksdb::EventListener {
       // ConvertStatus is called for its side effect: it reports the corruption to on_corruption.
       open_.ConvertStatus(*error, "compact").IgnoreError();
       *error = rocksdb::Status::OK();  // The compaction has changed nothing, so writes may go on.
+      return;
+    }
+    if (reason == rocksdb::BackgroundErrorReason::kCompaction && LacksSpaceForOutput(*error)) {
+      *error = rocksdb::Status::OK();  // RocksDB deletes the partial output.
       return;
     }
     const auto& report = open_.configured.on_background_error;
@@ -832,6 +878,9 @@ class RocksDatabase : public Database {
                                 "flush");
   }
 
+  std::optional<uint64_t> FreeBytes() const override { return open_->FreeBytes(); }
+  uint64_t UnflushedBytes() const override { return open_->UnflushedBytes(); }
+
   absl::Status ReleaseBuffers() override {
     // Do nothing if a flush is running, because DB::Flush would block even with wait = false.
     if (Property(rocksdb::DB::Properties::kNumImmutableMemTable) > 0) return absl::OkStatus();
@@ -873,12 +922,29 @@ class RocksDatabase : public Database {
   }
 
   absl::StatusOr<bool> Reclaim() override {
-    if (!CanCompact()) return false;
+    if (!CanCompact() || !HasRoomToFlush()) return false;
     RETURN_IF_ERROR(Flush());  // Tombstones free no space while they are in a memtable.
     for (rocksdb::ColumnFamilyHandle* family : open_->families) {
       RETURN_IF_ERROR(StartCompaction(family));
     }
     return true;
+  }
+
+  absl::Status RetryCompactions() override {
+    if (!open_->compaction_lacked_space || open_->compaction_failed) {
+      paused_calls_ = 0;
+      if (Property(rocksdb::DB::Properties::kCompactionPending) == 0 && CanCompact()) {
+        pause_calls_ = kPauseCallsMin;
+      }
+      return absl::OkStatus();
+    }
+    // Resuming writes RocksDB's OPTIONS file, so it needs some space itself.
+    if (++paused_calls_ < pause_calls_ || open_->BytesForCompactions() == 0)
+      return absl::OkStatus();
+    paused_calls_ = 0;
+    pause_calls_ = std::min(2 * pause_calls_, kPauseCallsMax);
+    open_->compaction_lacked_space = false;
+    return open_->ResumeCompactions();
   }
 
   std::unique_ptr<PurgePass> Purge() override {
@@ -925,7 +991,7 @@ class RocksDatabase : public Database {
     };
     RETURN_IF_ERROR(CheckFilesExist());
     RETURN_IF_ERROR(open_->CheckFiles(wanted, ReadFrom::kDisk));
-    return open_->ResumeCompactions();
+    return open_->compaction_failed.exchange(false) ? open_->ResumeCompactions() : absl::OkStatus();
   }
 
   uint64_t SizeOnDisk() const override {
@@ -977,7 +1043,8 @@ class RocksDatabase : public Database {
     open_->reseeks = 0;
     rocksdb::ColumnFamilyMetaData history;
     open_->db->GetColumnFamilyMetaData(open_->families.back(), &history);
-    return history.file_count < kHistoryFilesForFlushMax ? ReleaseBuffers() : absl::OkStatus();
+    const bool flushes = history.file_count < kHistoryFilesForFlushMax && HasRoomToFlush();
+    return flushes ? ReleaseBuffers() : absl::OkStatus();
   }
 
   bool CanCompact() const {
@@ -1008,6 +1075,7 @@ class RocksDatabase : public Database {
         options, family, {newest_first.back().name}, files.levels.back().level);
     // Ignore these two errors: they mean that an automatic compaction got to the file first.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
+    if (LacksSpaceForOutput(status)) return absl::OkStatus();  // A later call tries again.
     // BackgroundErrors has already reported this corruption.
     if (ShowsCorruption(status) && open_->compaction_failed) return absl::OkStatus();
     return open_->ConvertStatus(status, "compact");
@@ -1023,6 +1091,10 @@ class RocksDatabase : public Database {
   const bool write_ahead_log_ = open_->configured.write_ahead_log;
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
   bool had_huge_key_ = false;
+  // How long compactions pause for lack of space, and how long they have, in RetryCompactions
+  // calls.
+  int pause_calls_ = kPauseCallsMin;
+  int paused_calls_ = 0;
 };
 
 // Whether any SST file in `path` has format_version >= 6. It looks for the extra magic number that

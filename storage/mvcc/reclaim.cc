@@ -23,7 +23,13 @@ constexpr uint64_t kMovedBytesPerCall = uint64_t{16} << 20;
 constexpr uint64_t kMovedBytesPerStep = uint64_t{1} << 20;
 // After rewriting this many bytes, Reclaim compacts the SST files to release the old blob files.
 constexpr uint64_t kMovedBytesBetweenRounds = uint64_t{512} << 20;
+// The free space that moving values leaves, so that those compactions can still run.
+constexpr uint64_t kMoveReserveBytes = uint64_t{10} << 20;
 constexpr int64_t kIdleCalls = 20;  // See Mvcc::Reclaim.
+// With less free space than kNearlyFullBytes, Reclaim flushes as soon as kEarlyFlushBytes are
+// buffered. The free space that the member reports then reflects its writes.
+constexpr uint64_t kNearlyFullBytes = uint64_t{128} << 20;
+constexpr uint64_t kEarlyFlushBytes = uint64_t{4} << 20;
 
 }  // namespace
 
@@ -32,6 +38,11 @@ absl::Status Mvcc::Reclaim(Space space) {
   const Revision revision = revision_;
   idle_calls_ = std::exchange(idle_revision_, revision) == revision ? idle_calls_ + 1 : 0;
   if (idle_calls_ == kIdleCalls) cache_.DropUnread();
+  RETURN_IF_ERROR(database_->RetryCompactions());
+  if (database_->UnflushedBytes() >= kEarlyFlushBytes &&
+      !database_->HasRoomToFlush(kNearlyFullBytes) && database_->HasRoomToFlush()) {
+    RETURN_IF_ERROR(database_->ReleaseBuffers());
+  }
   if (space == Space::kEnough) RETURN_IF_ERROR(database_->CompactForReads());
   const uint64_t data = data_bytes();
   const uint64_t files = SizeOnDisk();
@@ -71,6 +82,9 @@ absl::Status Mvcc::Reclaim(Space space) {
   }
   if (worth_moving) moving_ = true;
   for (uint64_t moved = 0; moving_ && moved < kMovedBytesPerCall;) {
+    // A moved value is on disk twice until the next round, so start that before the disk fills up.
+    moving_ = database_->HasRoomToFlush(kMoveReserveBytes);
+    if (!moving_) break;
     ASSIGN_OR_RETURN(const uint64_t bytes, MoveValues());
     moved += bytes;
     moved_bytes_ += bytes;

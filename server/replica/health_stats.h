@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 
 #include "absl/time/time.h"
@@ -85,6 +86,9 @@ struct ClusterHealthStats {
   std::string falls_behind;
   // Why this member would transfer leadership to another voter if it were the leader, or empty.
   std::string yields_leadership;
+  // The members that have announced a stop or refuse connections, and haven't been available since.
+  // Unlike the other fields, this one is updated at once.
+  std::set<MemberId> stopping{};
   EntryPtr long_entry{};  // An entry that has been applying for over a second, or null.
   std::optional<absl::Duration> clock_skew{};  // See ClusterClock::skew.
 };

@@ -168,6 +168,7 @@ void HealthStatsExchange::Measure() {
   std::erase_if(facts_.health_stats, gone);
   std::erase_if(own.round_trips, gone);
   std::erase_if(peers_, gone);
+  std::erase_if(stopping_since_, gone);
   facts_.up_to_date.clear();
   for (const raft::FollowerStatus& follower : facts_.followers) {
     if (follower.connected() && follower.match >= mid_round_commit_) {
@@ -185,6 +186,7 @@ void HealthStatsExchange::Publish() {
   if (applying_ == before && applying_ > log.base().index)
     health_stats.long_entry = log.At(applying_);
   health_stats.clock_skew = clock_.skew();
+  for (const auto& [id, since] : stopping_since_) health_stats.stopping.insert(id);
   parts_.board.PublishHealthStats(std::move(health_stats));
 }
 
@@ -246,6 +248,11 @@ void HealthStatsExchange::OnAnswer(MemberId id, absl::Duration sent_at,
     return;
   }
   facts_.health_stats[id] = DecodeHealthStats(*response, facts_.members);
+  // Only an answer to a later poll shows that the member is back.
+  if (const auto stop = stopping_since_.find(id);
+      stop != stopping_since_.end() && stop->second < sent_at && response->available()) {
+    stopping_since_.erase(stop);
+  }
   AddSample(peer.trips, facts_.now - sent_at);
   // Use the shortest recent round trip, because a busy CPU inflates the others.
   own.round_trips[id] = std::ranges::min(peer.trips);
@@ -276,6 +283,31 @@ void HealthStatsExchange::ReadClocks(MemberId id, absl::Duration sent_at,
 void HealthStatsExchange::UpdateClusterTime() {
   clock_.FollowQuorum(facts_.members);
   if (const auto origin = clock_.origin()) parts_.board.PublishClockOrigin(*origin);
+}
+
+void HealthStatsExchange::AnnounceStop() {
+  stopping_ = true;
+  OnPeerStopping(self_);
+  for (const MemberId id : facts_.members.All()) {
+    if (id == self_) continue;
+    const auto request = NewForward<pb::HealthStatsRequest>(parts_.peers.self(), id);
+    // A member that misses this call, or doesn't know it, finds out once the stop has happened.
+    for (const std::string& url : parts_.peers.AddressOf(id).AllUrls()) {
+      parts_.replica.network->Call(url, kStoppingCall, request.SerializeAsString(),
+                                   kHealthStatsTimeout, [](const auto&) {});
+    }
+  }
+}
+
+bool HealthStatsExchange::OnPeerStopping(MemberId id) {
+  if (!facts_.members.IsMember(id)) return false;
+  if (!stopping_since_.insert_or_assign(id, parts_.loop.Now()).second) return false;
+  const std::shared_ptr<const ClusterHealthStats> last = parts_.board.Get().health_stats;
+  if (last == nullptr) return false;
+  ClusterHealthStats health_stats = *last;
+  health_stats.stopping.insert(id);
+  parts_.board.PublishHealthStats(std::move(health_stats));
+  return true;
 }
 
 void HealthStatsExchange::OnShutdown() {

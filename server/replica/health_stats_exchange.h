@@ -23,6 +23,8 @@ class HealthStatsResponse;
 namespace kv {
 
 inline constexpr char kHealthStatsCall[] = "vitals";
+// Announces that the caller is about to stop. It takes a HealthStatsRequest, and returns nothing.
+inline constexpr char kStoppingCall[] = "stopping";
 
 class HealthStatsExchange {
  public:
@@ -45,7 +47,11 @@ class HealthStatsExchange {
   void OnPeerRestart() {
     if (parts_.core.status().leader == 0) was_leader_ = false;
   }
-  void SetStopping() { stopping_ = true; }  // Prevents leadership transfers to this member.
+  // Tells the other members that this one is about to stop, so that they neither transfer
+  // leadership to it nor count on its disk space.
+  void AnnounceStop();
+  // Adds `id` to ClusterHealthStats::stopping. Returns false if that changes nothing.
+  bool OnPeerStopping(MemberId id);
   // On the leader, OnShutdown and OnRemovalDue start a leadership transfer at once, if possible.
   void OnShutdown();
   void OnRemovalDue(std::set<MemberId> remaining);
@@ -78,6 +84,7 @@ class HealthStatsExchange {
   LeaderPolicy::Facts facts_;
   ClusterClock clock_{self_};
   std::map<MemberId, Peer> peers_;
+  std::map<MemberId, absl::Duration> stopping_since_;  // See ClusterHealthStats::stopping.
   Window sync_times_, cpu_delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
   absl::Duration lateness_;  // How late this round's ticks fired, in total.

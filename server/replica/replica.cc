@@ -137,6 +137,7 @@ void Replica::Start() {
   handlers.peer_down = loop_->Bind([this](MemberId peer) {
     loop_->AssertCurrent();
     core_.PeerDown(peer);
+    if (health_stats_->OnPeerStopping(peer) && listener_.notify) listener_.notify();
   });
   handlers.peer_identified = loop_->Bind([this](LocalIdentity peer) {
     loop_->AssertCurrent();
@@ -206,6 +207,12 @@ void Replica::ServeCalls() {
   ServeCall<pb::HealthStatsRequest>(kHealthStatsCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
     caller.Answer(health_stats_->Serve(request.probe_disk()));
+  });
+  ServeCall<pb::HealthStatsRequest>(kStoppingCall, [this](auto& request, PeerCompletion caller) {
+    loop_->AssertCurrent();
+    const MemberId peer = request.header().from_member_id();
+    if (health_stats_->OnPeerStopping(peer) && listener_.notify) listener_.notify();
+    caller.Answer(std::string());
   });
   ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
@@ -625,7 +632,9 @@ bool Replica::answers_delayed() const { return loop_->answers_delayed(); }
 void Replica::AnnounceStop() {
   loop_->Post([this] {
     loop_->AssertCurrent();
-    health_stats_->SetStopping();
+    if (shutdown_) return;
+    health_stats_->AnnounceStop();
+    if (listener_.notify) listener_.notify();
   });
 }
 

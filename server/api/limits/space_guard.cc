@@ -127,32 +127,52 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
 }
 
 void SpaceGuard::Measure() {
-  const MemberId self = parts_.replica->id();
-  const raft::Members members = parts_.store->members();
-  const auto reported = parts_.replica->Status().health_stats;
-  HealthStatsByMember health_stats = reported ? reported->members : HealthStatsByMember();
-  health_stats[self].disk = MeasureOwnDisk();
+  own_disk_ = MeasureOwnDisk();
   parts_.replica->SetFullStandby(IsFullStandby());
+  UpdateLimits(parts_.replica->Status().health_stats.get());
+}
+
+void SpaceGuard::NoticeStops() {
+  const auto reported = parts_.replica->Status().health_stats;
+  if (reported && !std::ranges::includes(stopping_, reported->stopping)) UpdateLimits(&*reported);
+}
+
+// Records the voters' disks, and decides which of them the next writes depend on.
+SpaceGuard::Voters SpaceGuard::SurveyVoters(const ClusterHealthStats* reported) {
+  const raft::Members members = parts_.store->members();
+  HealthStatsByMember health_stats = reported ? reported->members : HealthStatsByMember();
+  health_stats[parts_.replica->id()].disk = own_disk_;
+  stopping_ = reported ? reported->stopping : std::set<MemberId>();
   std::erase_if(voter_disks_, [&](const auto& disk) { return !members.IsVoter(disk.first); });
-  std::vector<DiskSpace> disks;
-  std::vector<MemberId> present;
-  std::vector<MemberId> absent;
-  ptrdiff_t needed = std::ssize(members.voters) / 2 + 1;
+  Voters voters{.present = {}, .absent = {}, .needed = std::ssize(members.voters) / 2 + 1};
+  std::vector<MemberId> about_to_stop;
   for (const MemberId id : members.voters) {
     const auto reaches_voter = [id](const auto& other) {
       return other.second.round_trips.contains(id);
     };
+    const bool stops = stopping_.contains(id);
     if (const std::optional<DiskSpace>& disk = health_stats[id].disk) {
-      disks.push_back(*disk);
-      present.push_back(id);
+      (stops ? about_to_stop : voters.present).push_back(id);
       voter_disks_[id].space = *disk;
-    } else if (needed > 1 && std::ranges::any_of(health_stats, reaches_voter)) {
-      --needed;  // Only other members can reach this voter. Assume that it has room.
+    } else if (!stops && voters.needed > 1 && std::ranges::any_of(health_stats, reaches_voter)) {
+      --voters.needed;  // Only other members can reach this voter. Assume that it has room.
     } else {
-      absent.push_back(id);
+      voters.absent.push_back(id);
       voter_disks_.try_emplace(id, VoterDisk{.space = kUnknownDisk});
     }
   }
+  // A stopping voter counts as down already, unless the quorum still needs its disk.
+  std::vector<MemberId>& group =
+      std::ssize(voters.present) < voters.needed ? voters.present : voters.absent;
+  group.insert(group.end(), about_to_stop.begin(), about_to_stop.end());
+  return voters;
+}
+
+void SpaceGuard::UpdateLimits(const ClusterHealthStats* reported) {
+  const raft::Members members = parts_.store->members();
+  const auto [present, absent, needed] = SurveyVoters(reported);
+  std::vector<DiskSpace> disks;
+  for (const MemberId id : present) disks.push_back(voter_disks_.at(id).space);
   const int64_t capacity = ReachedBy(needed, disks, &DiskSpace::data_limit);
   disk_capacity_ = capacity;
   // All members admit writes at the same time, so each gets a share of the spare space.

@@ -9,7 +9,8 @@
 //     disk. The data may take 40% of a disk, and as much space must be free as kvd uses, because a
 //     deletion first rewrites the old versions and a compaction needs space for its output. This
 //     raises no alarm, so writes resume as soon as there is room.
-//  3. While a voter that had room is down, for example during a rolling update, a voter that fails
+//  3. While a voter that had room is stopping or down, for example during a rolling update, a voter
+//  that fails
 //     rule 2 can take its place in that quorum. Writes may then use only a quarter of that voter's
 //     free space, because the cluster loses its quorum if the disk fills up.
 //
@@ -23,6 +24,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -35,6 +37,7 @@
 #include "storage/disk/disk_space.h"
 
 namespace kv {
+struct ClusterHealthStats;
 class KvBackend;
 class KvStore;
 class Replica;
@@ -80,9 +83,20 @@ class SpaceGuard {
   // Measures the disk, and starts reclaiming the space of deleted data if that is worthwhile. Call
   // it about once a second, always from the same thread.
   void Measure();
+  // Applies rule 3 without waiting for the next Measure, if a voter has begun to stop since the
+  // last one. Call it from the same thread.
+  void NoticeStops();
 
  private:
+  struct Voters {
+    std::vector<MemberId> present;
+    std::vector<MemberId> absent;
+    ptrdiff_t needed = 0;  // How many of the present voters must have room.
+  };
+
   std::optional<DiskSpace> MeasureOwnDisk();
+  Voters SurveyVoters(const ClusterHealthStats* reported);
+  void UpdateLimits(const ClusterHealthStats* reported);
   int64_t LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
                            const std::vector<MemberId>& absent, int64_t shares);
   uint64_t ProjectedBytes() const;
@@ -110,6 +124,8 @@ class SpaceGuard {
     uint64_t reserve = 0;  // The free space that rule 3 must leave untouched.
   };
   std::map<MemberId, VoterDisk> voter_disks_;
+  std::optional<DiskSpace> own_disk_;  // The result of MeasureOwnDisk.
+  std::set<MemberId> stopping_;        // The stopping members that the limits take into account.
   // True while UpdateAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 

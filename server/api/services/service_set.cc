@@ -184,9 +184,10 @@ void ServiceSet::Refresh() {
   loop_->PostAfter(kRefreshInterval, [this] { Refresh(); });
 }
 
-// Updates the NOSPACE alarm, watch permissions and gRPC health. If this member has lost its leader,
-// also ends the waiting calls that require a leader. Runs on the services loop.
+// Updates the disk limit, NOSPACE alarm, watch permissions and gRPC health. If this member has lost
+// its leader, also ends the waiting calls that require a leader. Runs on the services loop.
 void ServiceSet::SyncWithReplica() {
+  space_.NoticeStops();
   space_.UpdateAlarm();
   if (auto users = parts_.store->users(); users != users_) {
     users_ = std::move(users);

@@ -9,5 +9,6 @@ kv_module(api_services
        cluster/cluster_service.cc cluster/member_changes.cc grpc/health_service.cc grpc/reflection_service.cc
        kv/browse_service.cc kv/native_errors.cc kv/quota_service.cc maintenance/auto_compactor.cc maintenance/eraser.cc
        maintenance/maintenance_service.cc maintenance/snapshot_streams.cc middleware/log_json.cc
+       watch/stale_watch_guard.cc
   DEPS kv_api_admin kv_api_auth kv_api_limits kv_api_rpc kv_kv_watch kv_kv kv_replica kv_raft kv_net_http kv_net_tls
        kv_base kv_base_runtime kv_mvcc kv_proto kv_storage kv_value_text spdlog::spdlog)

@@ -2,6 +2,7 @@
 
 #include <google/protobuf/descriptor.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "proto/grpc/reflection_v1alpha.pb.h"
@@ -12,6 +13,11 @@ namespace {
 
 // How often the cached disk usage, database size and membership are updated.
 constexpr absl::Duration kRefreshInterval = absl::Seconds(1);
+
+// How far a slow member may fall behind before it ends its watches.
+absl::Duration WatchLagMax(const Options& options) {
+  return std::max({absl::Seconds(3), 3 * options.election_timeout, options.slow_tolerance});
+}
 
 ReadScheduler::Limits ReadLimits(const Options& options) {
   return ReadScheduler::Limits::For(options.processors, options.http.memory_bytes_max);
@@ -37,6 +43,7 @@ ServiceSet::ServiceSet(const Options& options, const Services::Parts& parts,
               .point_pool = point_pool_.get(),
               .long_pool = long_pool_.get(),
               .limits = ReadLimits(options)}),
+      stale_watches_(*parts.runtime, *parts.replica, waiting_, WatchLagMax(options)),
       context_(options_, *parts.runtime, *parts.replica, *parts.store, *point_pool_),
       hub_(parts.runtime, parts.store, point_pool_.get(), environment_.watch),
       compactor_(options.auto_compaction),
@@ -52,6 +59,7 @@ RpcMethods ServiceSet::TakeMethods() {
 void ServiceSet::Start() {
   handle_->Open(loop_.get());
   loop_->Post([this] { Refresh(); });
+  stale_watches_.Start();
   parts_.replica->NotifyWhenActive(OnLoop(handle_, [this] { SyncWithReplica(); }));
 }
 
@@ -69,6 +77,7 @@ void ServiceSet::BeginStop() {
   maintenance_.Stop();
   eraser_.Stop();
   quota_reconciler_.Stop();
+  stale_watches_.Stop();
   waiting_.Stop();
 }
 

@@ -22,6 +22,7 @@
 #include "server/api/services/maintenance/maintenance_service.h"
 #include "server/api/services/middleware/authenticator.h"
 #include "server/api/services/middleware/rpc_service.h"
+#include "server/api/services/watch/stale_watch_guard.h"
 #include "server/api/services/watch/watch_service.h"
 
 namespace kv::api {
@@ -74,6 +75,7 @@ class ServiceSet {
                                     options_.quotas};
   ActivityRecorder& activity_ = *parts_.activity;
   WaitingCalls waiting_;
+  StaleWatchGuard stale_watches_;
   ServiceContext context_;
   const CommonParts common_{options_, context_, *parts_.runtime, *parts_.replica, *parts_.store};
   WatchHub hub_;

@@ -25,14 +25,23 @@ void WaitingCalls::Remove(const std::shared_ptr<WaitingCall>& call) {
 }
 
 void WaitingCalls::EndWithoutLeader() {
+  EndIf(&WaitingCall::needs_leader, ToStatus(Error::kNoLeader));
+}
+
+size_t WaitingCalls::EndStale(const absl::Status& status) {
+  return EndIf(&WaitingCall::follows_changes, status);
+}
+
+size_t WaitingCalls::EndIf(bool (WaitingCall::*selects)() const, const absl::Status& status) {
   std::vector<std::shared_ptr<WaitingCall>> lost;
   {
     const MutexLock lock(mutex_);
     for (const auto& [number, call] : calls_) {
-      if (call->needs_leader()) lost.push_back(call);
+      if ((*call.*selects)()) lost.push_back(call);
     }
   }
-  for (const auto& call : lost) call->End(ToStatus(Error::kNoLeader));
+  for (const auto& call : lost) call->End(status);
+  return lost.size();
 }
 
 void WaitingCalls::Stop() {

@@ -1,7 +1,8 @@
 // Tracks calls that can wait indefinitely, such as locks and watches, so that they can be ended on
-// shutdown or when the leader is lost.
+// shutdown, when the leader is lost, or when this member falls behind.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -20,6 +21,8 @@ class WaitingCall {
   virtual void End(absl::Status status) = 0;
   // Whether the client asked to end the call when there is no leader (`hasleader`).
   bool needs_leader() const { return needs_leader_; }
+  // Whether the call waits for changes to keys, and so goes stale if this member can't apply them.
+  virtual bool follows_changes() const { return false; }
 
  private:
   friend class WaitingCalls;
@@ -35,9 +38,13 @@ class WaitingCalls {
   void Add(std::shared_ptr<WaitingCall> call);
   void Remove(const std::shared_ptr<WaitingCall>& call);
   void EndWithoutLeader();  // Ends the calls that need a leader.
+  // Ends the calls that follow changes, and returns how many there were.
+  size_t EndStale(const absl::Status& status);
   void Stop();
 
  private:
+  size_t EndIf(bool (WaitingCall::*selects)() const, const absl::Status& status);
+
   Mutex mutex_;
   bool stopped_ ABSL_GUARDED_BY(mutex_) = false;
   uint64_t last_number_ ABSL_GUARDED_BY(mutex_) = 0;

@@ -87,6 +87,7 @@ class ElectionService::Observer final : public WaitingCall,
     parts_.waiting.Remove(shared_from_this());
   }
 
+  bool follows_changes() const override { return true; }
   bool full() const override { return full_.load(); }
   bool HasRoom(size_t bytes) const override { return own_memory_.HasRoom(bytes); }
 

@@ -90,6 +90,7 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     Finish(std::move(entry), OwnKey::kKeep);
   }
   void End(absl::Status status) override { Finish(std::move(status), OwnKey::kDelete); }
+  bool follows_changes() const override { return true; }
 
  private:
   enum class OwnKey : uint8_t { kKeep, kDelete };

@@ -149,6 +149,7 @@ class WatchService::Sender : public WaitingCall,
     parts_.waiting.Remove(shared_from_this());
   }
 
+  bool follows_changes() const override { return true; }
   bool full() const override { return full_; }
   bool HasRoom(size_t bytes) const override { return queue_memory_.HasRoom(queued_bytes_ + bytes); }
 

@@ -17,6 +17,11 @@ namespace {
 constexpr char kAdmitCall[] = "admit";
 constexpr absl::Duration kLeaderTimeout = absl::Seconds(5);
 constexpr absl::Duration kHelloTimeout = absl::Seconds(1);
+// A voter's disk counts as hung if it stores an entry this much later than the quorum did,
+constexpr absl::Duration kDiskProbeTimeout = absl::Seconds(2);
+// or if entries have waited this long to be applied, because its log will soon be full.
+constexpr absl::Duration kStalledApplyDelay = absl::Seconds(2);
+constexpr absl::Duration kDiskProbeInterval = absl::Milliseconds(20);
 
 absl::Status NotLeading() { return Unavailable("this member is not the leader"); }
 
@@ -30,6 +35,14 @@ std::string MemberAnswer(bool done, std::string_view why_not = {}, uint64_t clus
 
 auto AnswerTo(PeerCompletion caller) {
   return std::bind_front(&PeerCompletion::Answer, std::move(caller));
+}
+
+// The last log index that the leader knows `id` to have stored, or nullopt if it isn't connected.
+std::optional<Index> StoredBy(MemberId id, const ReplicaStatus& status) {
+  if (id == status.core.leader) return status.stable_index;
+  const auto follower = std::ranges::find(status.followers, id, &raft::FollowerStatus::id);
+  if (follower == status.followers.end() || !follower->connected()) return std::nullopt;
+  return follower->match;
 }
 
 std::string_view DescribeFailure(const MembersResult& result) {
@@ -72,9 +85,12 @@ void MembershipLeader::Serve(std::string_view method, const std::string& bytes,
   if (!request || request->member_id() == 0) {
     return caller.Answer(InvalidArgument("malformed call: {}", method));
   }
-  if (method == cluster::kLeaveCall) return OnLeave(*request, std::move(caller));
-  if (method == cluster::kRestartLockCall)
-    return OnRestartLockRequest(*request, timeout, std::move(caller));
+  if (method == cluster::kLeaveCall)
+    return OnLeave(*request, timeout).Start(AnswerTo(std::move(caller)));
+  if (method == cluster::kRestartLockCall) {
+    caller.SetDefaultResult(OutcomeUnknown());
+    return OnRestartLockRequest(*request, timeout).Start(AnswerTo(std::move(caller)));
+  }
   // The remaining method is kRemovedCall, which followers answer too.
   const bool removed = machine_.members().IsRemoved(request->member_id());
   caller.Answer(MemberAnswer(removed, {}, replica_.cluster_id()));
@@ -168,48 +184,92 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
 
 // Leaving and restarting.
 
-void MembershipLeader::OnLeave(const MemberRequest& request, PeerCompletion caller) {
+Task<std::string> MembershipLeader::OnLeave(MemberRequest request, absl::Duration timeout) {
   const raft::Members members = machine_.members();
   const MemberId id = request.member_id();
-  if (members.IsRemoved(id)) return caller.Answer(MemberAnswer(/*done=*/true));
-  if (!Leads()) return caller.Answer(NotLeading());
+  if (members.IsRemoved(id)) co_return MemberAnswer(/*done=*/true);
+  if (!Leads()) co_return NotLeading();
   const std::optional<MemberRecord> record = RecordOf(members, id);
   if (!record || record->node_uuid != request.node_uuid()) {
-    return caller.Answer(
-        MemberAnswer(/*done=*/false, "this data directory does not belong to any member"));
+    co_return MemberAnswer(/*done=*/false, "this data directory does not belong to any member");
+  }
+  if (members.IsVoter(id) && !ActivityOf(leadership_->reconciler.activities(), id).leaving) {
+    CO_RETURN_IF_ERROR(co_await ProbeDisks(id, timeout));
   }
   // The reconciler removes the member later, if the desired member count confirms the scale-down.
   // The caller keeps asking until then.
   leadership_->reconciler.RequestLeave(context_.runtime.Uptime(), id);
   ReadCount();
-  caller.Answer(MemberAnswer(/*done=*/false, leadership_->reconciler.WhyNotRemoved(id)));
+  co_return MemberAnswer(/*done=*/false, leadership_->reconciler.WhyNotRemoved(id));
 }
 
-void MembershipLeader::OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,
-                                            PeerCompletion caller) {
-  // Refresh which members are active, because the decision depends on it.
-  Tick();
-  if (!Leads()) return caller.Answer(NotLeading());
+Task<std::string> MembershipLeader::OnRestartLockRequest(MemberRequest request,
+                                                         absl::Duration timeout) {
+  using Verdict = cluster::RestartLockManager::Verdict;
   RestartLock wanted;
   wanted.set_member_id(request.member_id());
   wanted.set_boot_epoch(request.boot_epoch());
   wanted.set_unknown_reason(request.unknown_reason());
-  const auto [verdict, why_not] =
-      leadership_->restart_locks.DecideRequest(wanted, RestartLockFacts());
-  // Only kRecord needs a log entry. The other verdicts can be answered immediately.
-  if (verdict != cluster::RestartLockManager::Verdict::kRecord) {
-    return caller.Answer(
-        MemberAnswer(verdict == cluster::RestartLockManager::Verdict::kGranted, why_not));
+  // Decide twice, so that only a request that would otherwise be granted causes a disk probe.
+  for (const bool probed : {false, true}) {
+    // Refresh which members are active, because the decision depends on it.
+    Tick();
+    if (!Leads()) co_return NotLeading();
+    const cluster::RestartLockManager::Decision decision =
+        leadership_->restart_locks.DecideRequest(wanted, RestartLockFacts());
+    // Only kRecord needs a log entry. The other verdicts can be answered immediately.
+    if (decision.verdict != Verdict::kRecord) {
+      co_return MemberAnswer(decision.verdict == Verdict::kGranted, decision.reason);
+    }
+    if (!probed) {
+      CO_RETURN_IF_ERROR(co_await ProbeDisks(request.member_id(), timeout));
+    }
   }
-  caller.SetDefaultResult(OutcomeUnknown());
-  replica_.Propose(
-      RestartLockCommand(wanted, /*given_back=*/false), timeout,
-      [caller = std::move(caller)](ProposalResult result) mutable {
-        if (result.error != ReplicaError::kNone)
-          return caller.Answer(Unavailable(Describe(result.error)));
-        caller.Answer(MemberAnswer(result.reply.status.ok(), Message(result.reply.status)));
-      },
-      Replica::Route::kThisLeader);
+  // The code after this co_await might resume on the replica's loop, so it must use only locals.
+  const ProposalResult result = co_await Await<ProposalResult>([&](auto done) {
+    replica_.Propose(RestartLockCommand(wanted, /*given_back=*/false), timeout, std::move(done),
+                     Replica::Route::kThisLeader);
+  });
+  if (result.error != ReplicaError::kNone) co_return Unavailable(Describe(result.error));
+  co_return MemberAnswer(result.reply.status.ok(), Message(result.reply.status));
+}
+
+// Commits an entry that changes nothing, and waits for the voters other than `stopping` to store
+// it. Those that don't count as stalled until they have. A voter with a hung disk still answers
+// heartbeats, so in an idle cluster only a write can reveal it. On success, this member still
+// leads.
+Task<> MembershipLeader::ProbeDisks(MemberId stopping, absl::Duration timeout) {
+  const Term term = leadership_->term;
+  std::map<MemberId, Index> unchanged;  // This command never lowers an index.
+  for (const MemberId id : replica_.Status().core.members.All()) unchanged[id] = 0;
+  const ProposalResult result = co_await context_.AwaitOnLoop<ProposalResult>([&](auto done) {
+    replica_.Commit(AcknowledgedCommand(unchanged), timeout, std::move(done));
+  });
+  if (result.error != ReplicaError::kNone) co_return Unavailable(Describe(result.error));
+  const Index probe = std::max(result.position.index, replica_.Status().commit);
+  const absl::Duration deadline = context_.runtime.Uptime() + kDiskProbeTimeout;
+  while (Leads() && leadership_->term == term) {
+    const ReplicaStatus status = replica_.Status();
+    std::vector<MemberId> late = status.core.members.voters;
+    std::erase_if(late, [&](MemberId id) {
+      return id == stopping || StoredBy(id, status).value_or(probe) >= probe;
+    });
+    if (late.empty() || context_.runtime.Uptime() >= deadline) {
+      for (const MemberId id : late) leadership_->overdue_entries[id] = probe;
+      co_return absl::OkStatus();
+    }
+    co_await context_.Sleep(kDiskProbeInterval);
+  }
+  co_return NotLeading();
+}
+
+bool MembershipLeader::IsStalled(MemberId id, const ReplicaStatus& status) const {
+  const auto overdue = leadership_->overdue_entries.find(id);
+  if (overdue != leadership_->overdue_entries.end() && StoredBy(id, status) < overdue->second) {
+    return true;
+  }
+  return status.health_stats && status.health_stats->members.contains(id) &&
+         status.health_stats->members.at(id).last_apply_delay >= kStalledApplyDelay;
 }
 
 cluster::RestartLockManager::Facts MembershipLeader::RestartLockFacts() const {
@@ -271,6 +331,7 @@ void MembershipLeader::Reconcile(const ReplicaStatus& status) {
     const HealthStats health_stats =
         known ? status.health_stats->members.at(id) : HealthStats{.available = false};
     if (!health_stats.available) facts.unfit.insert(id);
+    if (IsStalled(id, status)) facts.stalled.insert(id);
     if (health_stats.slow ||
         (health_stats.disk && health_stats.disk->IsTooSmallFor(machine_.data_bytes())))
       facts.weak.insert(id);

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -59,6 +60,8 @@ class MembershipLeader {
     cluster::RestartLockManager restart_locks{};
     absl::Duration count_read_at = -absl::InfiniteDuration();
     std::vector<std::string> logged{};  // The reconciler's messages of the last tick.
+    // For each voter that failed ProbeDisks, the log index that it didn't store in time.
+    std::map<MemberId, Index> overdue_entries{};
   };
 
   void Serve(std::string_view method, const std::string& bytes, absl::Duration timeout,
@@ -69,9 +72,11 @@ class MembershipLeader {
   // weaker than its client port.
   std::optional<std::string> RefuseAtWeakPort(const cluster::JoinRequest& request);
   Task<std::string> OnJoin(std::string bytes, absl::Duration timeout);  // Yields a JoinAnswer.
-  void OnLeave(const MemberRequest& request, PeerCompletion caller);
-  void OnRestartLockRequest(const MemberRequest& request, absl::Duration timeout,
-                            PeerCompletion caller);
+  // These two yield a MemberResponse.
+  Task<std::string> OnLeave(MemberRequest request, absl::Duration timeout);
+  Task<std::string> OnRestartLockRequest(MemberRequest request, absl::Duration timeout);
+  Task<> ProbeDisks(MemberId stopping, absl::Duration timeout);
+  bool IsStalled(MemberId id, const ReplicaStatus& status) const;
   cluster::RestartLockManager::Facts RestartLockFacts() const;
   void RevokeOverdueRestartLock();
 

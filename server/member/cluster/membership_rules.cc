@@ -98,7 +98,7 @@ std::string DescribeQuorum(std::string_view pod_prefix, const raft::Members& mem
 size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities) {
   return static_cast<size_t>(std::ranges::count_if(voters, [&activities](MemberId id) {
     const MemberActivity& activity = ActivityOf(activities, id);
-    return activity.active && !activity.stopping;
+    return activity.active && !activity.stalled && !activity.stopping;
   }));
 }
 

@@ -52,6 +52,7 @@ struct MemberActivity {
   bool caught_up = false;     // It has kept up with the leader for a few seconds.
   bool stopping = false;      // It holds the restart lock, so it may stop at any moment.
   bool leaving = false;       // It asked to leave, but still votes until it is removed.
+  bool stalled = false;       // It answers, but its disk hangs, so it can't help to commit writes.
   // Time since it was last active, or since this leader was elected.
   absl::Duration silent_for = absl::ZeroDuration();
 };
@@ -83,7 +84,7 @@ raft::MemberChange RecordChange(const raft::Members& members, MemberId id,
 // text also says how many pods the quorum needs.
 std::string DescribeQuorum(std::string_view pod_prefix, const raft::Members& members);
 
-// The number of voters that are active and not about to stop.
+// The number of voters that are active, and neither stalled nor about to stop.
 size_t CountActive(const std::vector<MemberId>& voters, const MemberActivities& activities);
 bool IsMajority(size_t count, const std::vector<MemberId>& voters);
 

@@ -111,6 +111,7 @@ void Reconciler::Track(const Facts& facts) {
   for (auto& [id, activity] : activities_) {
     activity.stopping = id == facts.restart_lock_holder;
     activity.leaving = leave_requests_.contains(id);
+    activity.stalled = facts.stalled.contains(id);
   }
 }
 

@@ -41,6 +41,7 @@ class Reconciler {
     MemberId restart_lock_holder = 0;  // The holder of the restart lock (restart_lock.h), or 0.
     std::set<MemberId> unfit = {};     // Members that should not vote, such as corrupt ones.
     std::set<MemberId> weak = {};      // Members that are slow or low on space; promoted last.
+    std::set<MemberId> stalled = {};   // See MemberActivity::stalled.
   };
   struct Output {
     std::optional<raft::MemberChange> change;

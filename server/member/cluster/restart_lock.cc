@@ -67,10 +67,15 @@ RestartLockManager::Decision RestartLockManager::DecideRequest(const RestartLock
   if (too_few_voters || IsMajority(active, facts.members.voters)) {
     return {.verdict = Verdict::kRecord};
   }
-  return {.verdict = Verdict::kWait,
-          .reason = fmt::format(
-              "without this member only {} of {} voters would be active, which is not a quorum",
-              active, facts.members.voters.size())};
+  std::string reason =
+      fmt::format("without this member only {} of {} voters would be active, which is not a quorum",
+                  active, facts.members.voters.size());
+  for (const MemberId other : remaining_voters) {
+    const MemberActivity& activity = ActivityOf(facts.activities, other);
+    if (!activity.active || !activity.stalled) continue;
+    reason += fmt::format("; the disk of {} is not responding", NameOf(facts.members, other));
+  }
+  return {.verdict = Verdict::kWait, .reason = std::move(reason)};
 }
 
 std::optional<RestartLock> RestartLockManager::Overdue(const Facts& facts) {

@@ -22,6 +22,9 @@ class Env;
 
 namespace kv::backup {
 
+// The value of --backup-key-file, or of kvctl's --key-file, that means "no encryption".
+inline constexpr std::string_view kNoKeyFile = "none";
+
 // The keys from a key file. The first key encrypts, and any of them can decrypt. Thread-safe.
 class Keyring {
  public:

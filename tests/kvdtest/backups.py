@@ -65,7 +65,7 @@ def flags(url, key=None, verify="0s"):
         f"--backup-url={url}",
         "--backup-interval=100ms",
         f"--backup-verify-interval={verify}",
-        *([f"--backup-key-file={key}"] if key else []),
+        f"--backup-key-file={key or 'none'}",
     ]
 
 

@@ -20,6 +20,7 @@
 #include "base/x509/issue.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/output/output.h"
+#include "storage/backup/sealing.h"
 
 namespace kv::kvctl {
 namespace {
@@ -213,6 +214,7 @@ std::vector<HostSecret> SecretsOfSetting(const HostSettings& host, const std::st
   if (const auto known = advice.find(setting); known != advice.end()) {
     return {{.name = setting, .advice = std::string(known->second)}};
   }
+  if (setting == "backup-key-file" && value == backup::kNoKeyFile) return {};
   // Don't list the files from `kvctl init`, because `kvctl retire` replaces them in any case.
   const auto replaced = always_replaced.find(setting);
   if (replaced != always_replaced.end() && host.FileAt(value) == replaced->second) return {};

@@ -33,7 +33,7 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> OpenBackupStore(const Arguments& ar
 
 absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments) {
   const std::string path = arguments.key_file.value_or(EnvironmentVariable("KVD_BACKUP_KEY_FILE"));
-  return backup::Keyring::Read(rocksdb::Env::Default(), path);
+  return backup::Keyring::Read(rocksdb::Env::Default(), path == backup::kNoKeyFile ? "" : path);
 }
 
 absl::StatusOr<backup::Target> TargetOf(std::string_view side,

@@ -52,8 +52,9 @@ Flags BackupFlags(Config& config) {
        "location of the continuous backup: s3://BUCKET/PREFIX or file:///PATH", "none",
        kBackupGroup},
       ForSecurity({"backup-key-file", Into(config.backup.key_file),
-                   "file with the backup encryption keys; see \"kvctl backup key\"", "none",
-                   kBackupGroup}),
+                   "file with the backup encryption keys (see \"kvctl backup key\"), or \"none\" "
+                   "for an unencrypted backup",
+                   "required with --backup-url", kBackupGroup}),
       {"backup-interval", Into(options.interval, ReadDuration, absl::Milliseconds(100)),
        "how often new writes are uploaded to the backup", "10s", kBackupGroup},
       {"backup-retention", Into(options.retention, ReadLongDuration, absl::Seconds(1)),
@@ -75,7 +76,9 @@ Flags BackupFlags(Config& config) {
 }
 
 absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
-  const BackupConfig& backup = config.backup;
+  BackupConfig& backup = config.backup;
+  const bool has_key_choice = !backup.key_file.empty();
+  if (backup.key_file == backup::kNoKeyFile) backup.key_file.clear();
   const backup::Target& target = backup.restore_target;
   const bool restores_from_url = IsObjectStoreUrl(config.node.restore.from);
   if (restores_from_url) {
@@ -104,12 +107,17 @@ absl::Status CheckBackup(const ConfigSources& sources, Config& config) {
     return InvalidArgument(
         "--backup-key-file requires --backup-url; without it, nothing is backed up");
   }
+  RETURN_IF_ERROR(CheckStoreUrl("--backup-url", backup.url, sources));
   if (backup.key_file.empty()) {
     config.warnings.emplace_back(
-        "the backup is not encrypted, so anyone who can read it gets all data and root "
-        "permissions; generate a key with \"kvctl backup key\" and set --backup-key-file");
+        "the backup is not encrypted, so anyone who can read it gets all data and root access");
   }
-  return CheckStoreUrl("--backup-url", backup.url, sources);
+  if (has_key_choice) return absl::OkStatus();
+  return InvalidArgument(
+      "--backup-url requires --backup-key-file, because anyone who can read an unencrypted backup "
+      "gets all data and root access. Generate a key with \"kvctl backup key\", or set "
+      "--backup-key-file={} to back up without encryption",
+      backup::kNoKeyFile);
 }
 
 }  // namespace kv

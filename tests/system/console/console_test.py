@@ -154,7 +154,9 @@ def test_healthy_then_member_down_then_no_quorum_then_cut_off_and_back(console):
 
 def test_backup(console, stack):
     folder = stack.enter_context(tempfile.TemporaryDirectory())
-    page, member, client = console.start(f"--backup-url=file://{folder}", "--backup-interval=100ms")
+    page, member, client = console.start(
+        f"--backup-url=file://{folder}", "--backup-key-file=none", "--backup-interval=100ms"
+    )
     revision = client.put("greeting")
     page.open(member)
     page.see(

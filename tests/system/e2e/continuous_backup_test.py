@@ -399,7 +399,7 @@ def test_a_member_without_the_key_does_not_upload(s3):
         cluster.flags += flags(s3.url, key)
         write(cluster.start(), "put", "a", "1")
         cluster.members[0].kill()
-        cluster.flags.pop()
+        cluster.flags[-1] = "--backup-key-file=none"
         cluster.start().kvctl("put", "b", "2")
         await_problem(cluster, "cannot upload without a key")
         await_rounds(s3, 3)

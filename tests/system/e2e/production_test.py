@@ -159,7 +159,7 @@ def test_pods_get_advice_on_nodes_and_on_values_that_the_chart_has(folder):
             return {"KVD_KUBERNETES_NODE": "a.example"}
         return {"KVD_KUBERNETES_NODE": "a.example", "KVD_BACKUP_URL": f"file://{folder}"}
 
-    pods = Pods(2, ["--backup-interval=100ms"], environment)
+    pods = Pods(2, ["--backup-interval=100ms", "--backup-key-file=none"], environment)
     pods.secret = None
     with pods:
         pods.await_members()
@@ -202,7 +202,7 @@ def test_check_cluster_tells_a_silent_backup_store_from_a_pending_upload(new_clu
         return done.returncode == code and text in done.stdout
 
     with s3.lock:
-        start_and_add_backup(cluster, [f"--backup-url={s3.url}", "--backup-interval=10m"])
+        start_and_add_backup(cluster, [f"--backup-url={s3.url}", "--backup-key-file=none", "--backup-interval=10m"])
         await_condition("the failure", lambda: ends_with(1, "FAIL: the backup"))
     restart(cluster.members[0])
     await_condition("the note", lambda: ends_with(0, "NOTE: the backup reports no error"))

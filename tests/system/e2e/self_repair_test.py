@@ -157,7 +157,7 @@ def test_a_member_restarts_itself_after_its_program_was_replaced(new_cluster):
 
 def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     cluster = new_cluster(1)
-    cluster.flags = [f"--backup-url=file://{cluster.folder}/backup", "--backup-interval=100ms"]
+    cluster.flags = [f"--backup-url=file://{cluster.folder}/backup", "--backup-key-file=none", "--backup-interval=100ms"]
     (member,) = cluster.start().members
     member.await_log("base uploaded")
     fill(cluster)

@@ -186,7 +186,7 @@ def test_as_etcd_a_config_file_does_not_hide_the_directory_of_an_ignored_name(ne
 
 
 def backup_flags(folder):
-    return [f"--backup-url=file://{folder}/backup", "--backup-interval=100ms"]
+    return [f"--backup-url=file://{folder}/backup", "--backup-key-file=none", "--backup-interval=100ms"]
 
 
 def put_into_backup(cluster, value):

@@ -191,7 +191,7 @@ def test_a_bundle_has_all_members_and_no_secret(new_cluster):
         "--warning-unary-request-duration=1us",
     ]
     url = "s3://bucket/kvd?endpoint=http://127.0.0.1:1&sse=aws:kms&sse-kms-key-id=planted"
-    cluster = start_and_add_backup(new_cluster(3, flags), [f"--backup-url={url}"])
+    cluster = start_and_add_backup(new_cluster(3, flags), [f"--backup-url={url}", "--backup-key-file=none"])
     root = Client(cluster.members[0]).enable()
     root.add_user("planted", (READWRITE, "planted", "q"))
     root.login("planted").do("KV/Put", key="planted", value="planted")

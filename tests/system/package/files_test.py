@@ -114,6 +114,7 @@ def test_the_tar_archive_runs_on_debian_13():
         # kvd starts its own program again to verify a backup.
         machine.run("""install -d -o kvd /var/backups/kvd
                 printf 'backup-url: file:///var/backups/kvd\\nbackup-verify-interval: 1m\\n' >> /etc/kvd/kvd.yaml
+                echo 'backup-key-file: none' >> /etc/kvd/kvd.yaml
                 systemctl restart kvd""")
         machine.repeat("kvctl status | grep 'last verified: 2'")
 

@@ -12,7 +12,7 @@ import pytest
 
 from kvdtest.backups import backup as kvctl_backup
 from kvdtest.backups import flags
-from kvdtest.cluster import await_condition
+from kvdtest.cluster import Member, await_condition
 from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
 from kvdtest.members import Joiner, await_standbys, ids_by_name, join, joiners, voters
@@ -37,6 +37,17 @@ pytestmark = [pytest.mark.long, pytest.mark.upgrade]
 VERSION, COMMIT = (ROOT / "tests/system/upgrade/last-release.txt").read_text().split()
 OLD, NEW = ROOT / f"build/releases/{VERSION}/build/release/bin/kvd", KVD
 OLD_KVCTL = OLD.with_name("kvctl")
+
+
+@pytest.fixture(autouse=True)
+def no_key_choice_for_the_old_release(monkeypatch):
+    """The old release reads "none" as a file name, so an operator changes the flag together with the program."""
+    arguments = Member.arguments
+
+    def for_program(member):
+        return [each for each in arguments(member) if member.cluster.program != OLD or each != "--backup-key-file=none"]
+
+    monkeypatch.setattr(Member, "arguments", for_program)
 
 
 def test_the_old_program_is_the_last_release():
@@ -277,7 +288,7 @@ def test_data_of_0_2_0_works_after_it_went_through_0_3_0(monkeypatch, folder):
     expected = json.loads((folder / "answers.json").read_text())
     with single(OLD) as cluster:
         member = cluster.members[0]
-        cluster.flags += [*flags(backup), key]
+        cluster.flags += flags(backup, folder / "key")
         shutil.move(folder / "data", member.data_dir)
         await_raised(cluster.start())
         replace(cluster, member, NEW)

@@ -1675,7 +1675,9 @@ TEST_CASE("the flags of the continuous backup and of a restore from it") {
   CHECK(config.backup.options.retention == absl::Hours(30 * 24));
   CHECK(config.backup.options.verify_interval == absl::ZeroDuration());
   CHECK(config.warnings.empty());
-  CHECK(Load({url}).value().config.warnings.at(0).starts_with("the backup is not encrypted"));
+  const Config plain = Load({url, "--backup-key-file=none"}).value().config;
+  CHECK(plain.backup.key_file.empty());
+  CHECK(plain.warnings.at(0).starts_with("the backup is not encrypted"));
   const Config restoring = Load({"--join=host1,host2,host3", from, time, "--restore-cluster-id=a1",
                                  "--backup-key-file=k"})
                                .value()
@@ -1684,6 +1686,7 @@ TEST_CASE("the flags of the continuous backup and of a restore from it") {
   CHECK(restoring.backup.restore_target.time == absl::FromUnixSeconds(60));
   CHECK(restoring.backup.restore_cluster_id == 0xa1);
   const std::vector<std::pair<std::vector<std::string>, std::string>> refused = {
+      {{url}, "--backup-key-file=none"},
       {{"--backup-url=/backups"}, "--backup-url: "},
       {{"--backup-url=s3://user:hunter2@bucket"}, "--backup-url: "},
       {{"--restore-from=s3://user:hunter2@bucket"}, "--restore-from: "},

@@ -1,5 +1,5 @@
 // ClusterClock keeps the cluster time: a time of day that all members share even if their wall
-// clocks differ. It is used for token expiry, but not by Raft or leases.
+// clocks differ. It is used for token expiry and backup timestamps, but not by Raft or leases.
 //
 // The cluster time advances with the member's monotonic clock, and two rules correct it:
 //

@@ -207,7 +207,8 @@ bool Proposals::WaitsForMore() {
 // any proposals remain.
 void Proposals::AppendQueued() {
   const absl::Duration now = loop_.Now();
-  const std::string suffix = options_.command_suffix ? options_.command_suffix() : "";
+  const std::string suffix =
+      options_.command_suffix ? options_.command_suffix(board_.ClusterTime(now)) : "";
   std::vector<std::string> commands;
   uint64_t bytes = core_.log().bytes();
   bool forwarded = false;

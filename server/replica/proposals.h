@@ -21,6 +21,7 @@
 #include "server/replica/raft_loop.h"
 #include "server/replica/replica_parts.h"
 #include "server/replica/result.h"
+#include "server/replica/status_board.h"
 
 namespace kv {
 
@@ -46,13 +47,14 @@ class Proposals {
                     const ReplicaMetrics& metrics);
 
   Proposals(const ReplicaOptions& options, const ReplicaParts& parts, RaftLoop& loop,
-            raft::Core& core, PeerDirectory& peers, Flusher& flusher)
+            raft::Core& core, PeerDirectory& peers, Flusher& flusher, const StatusBoard& board)
       : options_(options),
         parts_(parts),
         loop_(loop),
         core_(core),
         peers_(peers),
         flusher_(flusher),
+        board_(board),
         ids_(parts.runtime->Random()) {}
 
   void Add(Proposal proposal);
@@ -127,6 +129,7 @@ class Proposals {
   raft::Core& core_;
   PeerDirectory& peers_;
   Flusher& flusher_;
+  const StatusBoard& board_;
   const ProposalIds ids_;
   uint64_t next_number_ = 0;  // Each attempt to forward a proposal gets a new number.
   std::vector<Proposal> queued_;

@@ -95,7 +95,8 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   flusher_ = std::make_unique<Flusher>(options_, parts_, *loop_, core_, *log_, *board_);
   snapshots_ = std::make_unique<Snapshots>(options_, parts_, *loop_, core_);
   peers_ = std::make_unique<PeerDirectory>(self_, *parts_.network, *loop_, core_);
-  proposals_ = std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_);
+  proposals_ =
+      std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_, *board_);
   reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
   health_stats_ = std::make_unique<HealthStatsExchange>(

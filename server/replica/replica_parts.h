@@ -38,8 +38,9 @@ struct ReplicaOptions {
   // highest one that every member supports if all are connected, and otherwise
   // `bootstrap_record_version`. Runs on the raft loop and must be cheap. May be empty.
   std::function<std::optional<std::string>(uint32_t version)> raise_cluster_version;
-  // Returns bytes that the leader adds to each new command. Runs on the raft loop. May be empty.
-  std::function<std::string()> command_suffix;
+  // Returns bytes that the leader adds to each new command, given Replica::ClusterTime. Runs on the
+  // raft loop. May be empty.
+  std::function<std::string(std::optional<absl::Time> cluster_time)> command_suffix;
   // Called before a command is appended or forwarded. It may add to the command, or reject it with
   // an error. `now` is the uptime. Runs on the raft loop. May be empty.
   std::function<absl::Status(std::string& command, absl::Duration now)> admit_command;

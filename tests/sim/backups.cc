@@ -140,7 +140,7 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
   backup::Options member = options_.member;
   member.store = &access;
   member.read_keys = [this] { return keys_; };
-  member.now = [&access] { return access.Now(); };
+  config.member.now = member.now = [&access] { return access.Now(); };
   member.spare_bytes = [&access] { return access.spare_bytes; };
   member.verify = [this, &access](uint64_t, const std::string&, const auto& wanted) {
     absl::Status status = Verify(access, wanted);

@@ -25,7 +25,8 @@ struct Twin final : ObjectStore {
       backup::Options member;
       member.store = this;
       member.read_keys = [] { return backup::Keyring(); };
-      member.now = [this] { return TimeOfDay(cluster.scheduler().now() + clock_error); };
+      config.member.now =
+          member.now = [this] { return TimeOfDay(cluster.scheduler().now() + clock_error); };
       member.spare_bytes = [] { return uint64_t{1} << 30; };
       member.interval = absl::Milliseconds(200);
       member.verify_interval = absl::ZeroDuration();

@@ -212,7 +212,9 @@ void AddToNode(Options options, NodeConfig& config) {
   config.repair.backup_url = shared->url;
   config.repair.backup_key_file = shared->key_file;
   if (shared->now) {
-    config.replica.command_suffix = [shared] { return EncodeCommandTime(shared->NowMillis()); };
+    config.replica.command_suffix = [shared](std::optional<absl::Time> cluster_time) {
+      return EncodeCommandTime(shared->NowMillis(cluster_time));
+    };
   }
   if (shared->store == nullptr) return;
   config.tasks.emplace_back(

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <string>
 
 #include "absl/time/time.h"
@@ -46,8 +47,11 @@ struct Options {
   size_t segment_bytes = size_t{4} << 20;  // A log segment is closed once it reaches this size.
   uint64_t journal_bytes_max = uint64_t{1} << 30;
 
-  // The time is rounded up, so that a restore to a time never includes a write that was sent later.
-  int64_t NowMillis() const { return absl::ToUnixMillis(now()) + 1; }
+  // Returns the cluster time, or the wall clock's time while the member doesn't know it. The result
+  // is rounded up, so that a restore to a time doesn't include a write that was sent later.
+  int64_t NowMillis(std::optional<absl::Time> cluster_time) const {
+    return absl::ToUnixMillis(cluster_time ? *cluster_time : now()) + 1;
+  }
 };
 
 // The dependencies of the Uploader. The referenced objects must outlive it.
@@ -60,7 +64,7 @@ struct Parts {
   rocksdb::Env* env = nullptr;
   std::string directory;  // An existing directory for temporary files, emptied at each start.
 
-  absl::Time Now() const { return absl::FromUnixMillis(options.NowMillis()); }
+  absl::Time Now() const { return absl::FromUnixMillis(options.NowMillis(replica.ClusterTime())); }
   // Converts AppliedState::time_ms, which is 0 until a new cluster has applied its first command.
   absl::Time TimeOrNow(int64_t time_ms) const {
     return time_ms != 0 ? absl::FromUnixMillis(time_ms) : Now();

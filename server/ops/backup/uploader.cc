@@ -41,7 +41,7 @@ Uploader::Uploader(backup::Parts parts)
     : parts_(std::move(parts)),
       journal_(parts_),
       waiting_since_(parts_.runtime.Uptime()),
-      published_{.complete_at = parts_.Now()},
+      published_{.complete_at = parts_.runtime.Uptime()},
       loop_(parts_.runtime.NewSequence("uploader")),
       bases_(parts_, [this] { Wake(); }) {
   parts_.kv_store.SetRecorder(std::bind_front(&Journal::Append, &journal_));
@@ -101,7 +101,7 @@ void Uploader::Round() {
     spdlog::info("backup: the backup store has recovered");
   }
   published_ = {.head = stored_,
-                .complete_at = complete ? parts_.Now() : published_.complete_at,
+                .complete_at = complete ? now : published_.complete_at,
                 .error = error,
                 .timeline = TimelineId(),
                 .other_timelines = other_timelines_,
@@ -451,7 +451,8 @@ void Uploader::Describe(kvd::v1::MemberStatus& member) const {
   for (const uint64_t id : published_.competing_backups) status.add_competing_backups(id);
   if (!IsRestorable(state, published_.head)) {
     const absl::Time now = parts_.Now();
-    const absl::Time since = std::max(restorable.time, published_.complete_at);
+    const absl::Time since =
+        std::max(restorable.time, now - (parts_.runtime.Uptime() - published_.complete_at));
     // Use the absolute value, so that the lag stays positive if the clock has jumped back.
     status.set_lag_seconds(1 + absl::ToInt64Seconds(absl::AbsDuration(now - since)));
   }

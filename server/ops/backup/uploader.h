@@ -86,7 +86,7 @@ class Uploader final : public BackgroundTask {
 
   struct Published {
     BackupHead head = {};
-    absl::Time complete_at;  // When the backup last contained all applied entries.
+    absl::Duration complete_at;  // The uptime when the backup last contained all applied entries.
     std::string error = {};
     uint64_t timeline = 0;
     std::vector<uint64_t> other_timelines = {};

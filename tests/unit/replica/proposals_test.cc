@@ -114,7 +114,7 @@ TEST_CASE_METHOD(ProposingTrio, "a write that a deposed leader has lost is appli
 
 TEST_CASE("a deposed leader repeats a write without its suffix, and none of its own decisions") {
   ReplicaOptions options;
-  options.command_suffix = [] { return "+"; };
+  options.command_suffix = [](auto) { return "+"; };
   ProposingTrio trio(options);
   trio.board.Isolate(trio.leader);
   const auto error = std::make_shared<ReplicaError>();

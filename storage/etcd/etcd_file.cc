@@ -23,11 +23,14 @@ constexpr std::string_view kAlarmBucket = "alarm";
 constexpr std::string_view kAuthBucket = "auth";
 constexpr std::string_view kUserBucket = "authUsers";
 constexpr std::string_view kRoleBucket = "authRoles";
+constexpr std::string_view kQuotaBucket =
+    "kvdQuotas";  // etcd ignores buckets that it doesn't know.
 constexpr std::string_view kAuthEnabledRow = "authEnabled";
 constexpr std::string_view kAuthRevisionRow = "authRevision";
 constexpr std::string_view kFinishedCompactionRow = "finishedCompactRev";
 constexpr std::string_view kScheduledCompactionRow = "scheduledCompactRev";
 constexpr size_t kChangeIdBytes = 17;
+constexpr size_t kQuotaRowBytes = 25;
 constexpr char kDeleted = 't';
 
 std::string BigEndian(uint64_t number) {
@@ -119,6 +122,7 @@ absl::StatusOr<EtcdMetadata> EtcdReader::ReadMetadata() {
   EtcdMetadata metadata{.revision = std::max(last_row_, compacted_), .compacted = compacted_};
   RETURN_IF_ERROR(ReadLeases(metadata.leases));
   RETURN_IF_ERROR(ReadUsers(metadata.users));
+  RETURN_IF_ERROR(ReadQuotaLimits(metadata.quotas));
   return metadata;
 }
 
@@ -136,6 +140,7 @@ absl::StatusOr<std::string> EtcdReader::ContentSha256() {
     sum.Append(bucket);
     RETURN_IF_ERROR(bolt_.Visit(bucket, add).status());
   }
+  RETURN_IF_ERROR(bolt_.Visit(kQuotaBucket, add).status());
   return HexOf(sum.Finish());
 }
 
@@ -158,6 +163,25 @@ absl::Status EtcdReader::ReadLeases(std::vector<Lease>& leases) {
     return absl::OkStatus();
   };
   return bolt_.Visit(kLeaseBucket, read).status();
+}
+
+absl::Status EtcdReader::ReadQuotaLimits(Quotas& quotas) {
+  const auto read = [&](std::string_view name, std::string_view value) {
+    const std::string prefix(name);
+    if (prefix.empty() || prefix.size() > kQuotaPrefixBytesMax || value.size() != kQuotaRowBytes ||
+        quotas.size() == kQuotasMax || quotas.FindOverlap(RangeOfPrefix(prefix))) {
+      return bolt_.Corrupt("a quota is malformed");
+    }
+    Quotas::Entry& entry = quotas.MutableEntry(quotas.Insert(prefix));
+    for (int64_t* limit : {&entry.bytes, &entry.keys, &entry.writes_per_second}) {
+      *limit = static_cast<int64_t>(ReadBigEndian(value.substr(0, 8)));
+      if (*limit < 0) return bolt_.Corrupt("a quota is malformed");
+      value.remove_prefix(8);
+    }
+    entry.declared = value.front() != 0;
+    return absl::OkStatus();
+  };
+  return bolt_.Visit(kQuotaBucket, read).status();
 }
 
 absl::Status EtcdReader::CountUsersBytes(uint64_t& bytes, uint64_t more) const {
@@ -283,10 +307,23 @@ std::string EtcdWriter::Finish(const EtcdMetadata& metadata) {
   }
   bolt_.EndBucket(kLeaseBucket);
   WriteUsers(metadata.users);
+  if (metadata.quotas.size() > 0) WriteQuotaLimits(metadata.quotas);
   for (const std::string_view empty : {"alarm", "cluster", "members", "members_removed"}) {
     bolt_.EndBucket(empty);
   }
   return bolt_.Finish();
+}
+
+void EtcdWriter::WriteQuotaLimits(const Quotas& quotas) {
+  for (size_t i = 0; i < quotas.size(); ++i) {
+    const Quotas::Entry& entry = quotas[i];
+    std::string row;
+    for (const int64_t limit : {entry.bytes, entry.keys, entry.writes_per_second}) {
+      row += BigEndian(static_cast<uint64_t>(limit));
+    }
+    bolt_.Add(entry.prefix, row + (entry.declared ? '\1' : '\0'));
+  }
+  bolt_.EndBucket(kQuotaBucket);
 }
 
 void EtcdWriter::WriteUsers(const Users& users) {

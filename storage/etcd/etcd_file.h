@@ -15,6 +15,7 @@
 #include "absl/status/statusor.h"
 #include "storage/etcd/bolt.h"
 #include "storage/mvcc/key_record.h"
+#include "storage/mvcc/quotas.h"
 #include "storage/mvcc/users.h"
 
 namespace kv {
@@ -25,6 +26,7 @@ struct EtcdMetadata {
   Revision compacted = -1;
   std::vector<Lease> leases = {};  // Sorted by ID, with IDs compared as unsigned numbers.
   Users users = {};
+  Quotas quotas = {};  // Only a file that kvd wrote has them. Their usage is not stored.
 };
 
 class EtcdReader {
@@ -40,8 +42,8 @@ class EtcdReader {
   absl::StatusOr<EtcdMetadata> ReadMetadata();
   // The names of the alarms that were active, such as "NOSPACE".
   absl::StatusOr<std::vector<std::string>> ReadAlarms();
-  // The hex SHA-256 of the keys, leases, users and compacted revision. Unlike the file's checksum,
-  // it is the same on every machine where etcdutl has restored the same backup.
+  // The hex SHA-256 of the keys, leases, users, quotas and compacted revision. Unlike the file's
+  // checksum, it is the same on every machine where etcdutl has restored the same backup.
   absl::StatusOr<std::string> ContentSha256();
 
   // The compacted revision, or -1 if etcd never compacted.
@@ -55,6 +57,7 @@ class EtcdReader {
  private:
   EtcdReader(BoltReader bolt, std::string path) : bolt_(std::move(bolt)), path_(std::move(path)) {}
   absl::Status ReadLeases(std::vector<Lease>& leases);
+  absl::Status ReadQuotaLimits(Quotas& quotas);
   absl::Status ReadUsers(Users& users);
   absl::Status ReadRoles(Users& users, uint64_t& bytes);
   absl::Status CountUsersBytes(uint64_t& bytes, uint64_t more) const;
@@ -81,6 +84,7 @@ class EtcdWriter {
 
  private:
   void WriteUsers(const Users& users);
+  void WriteQuotaLimits(const Quotas& quotas);
 
   BoltWriter bolt_;
   Revision last_row_ = 1;

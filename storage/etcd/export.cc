@@ -13,7 +13,7 @@ namespace kv {
 namespace {
 
 // The newest cluster version that can be exported. A newer state may have data that would be lost.
-constexpr uint32_t kExportedClusterVersion = 4;
+constexpr uint32_t kExportedClusterVersion = 5;
 constexpr size_t kStepBytes = size_t{4} << 20;
 constexpr size_t kSentBytesMax = size_t{1} << 20;  // gRPC clients accept 4 MiB by default.
 constexpr size_t kStepEvents = 4096;
@@ -137,6 +137,7 @@ class EtcdPages {
     std::ranges::sort(metadata.leases, {},
                       [](const Lease& lease) { return static_cast<uint64_t>(lease.id); });
     ASSIGN_OR_RETURN(metadata.users, UsersOf(view_));
+    if (view_.quotas() != nullptr) metadata.quotas = *view_.quotas();
     meta_pages_ = writer_.Finish(metadata);
     return absl::OkStatus();
   }
@@ -185,7 +186,6 @@ absl::StatusOr<SnapshotInfo> ConvertIn(rocksdb::Env* env, const std::string& scr
   ASSIGN_OR_RETURN(const Mvcc* store, state.Read());
   RETURN_IF_ERROR(WriteEtcdFile(env, store->Latest(), scratch, progress));
   RETURN_IF_ERROR(Rename(env, scratch + "/etcd", target));
-  if (store->Latest().quotas() != nullptr) info.warnings.emplace_back(kEtcdFormatLacksQuotas);
   return info;
 }
 

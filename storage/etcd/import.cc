@@ -153,6 +153,7 @@ class EtcdImport {
     state.RaiseRevision(metadata_.revision);
     RETURN_IF_ERROR(state.ReplaceLeases(metadata_.leases));
     state.SetUsers(metadata_.users);
+    RETURN_IF_ERROR(state.SetQuotas(metadata_.quotas));
     info_.checksums = options_.checksums;
     ASSIGN_OR_RETURN(info_.header, state.Finish(info_.checksums));
     return info_;

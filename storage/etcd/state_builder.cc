@@ -102,6 +102,17 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
 
 void StateBuilder::SetUsers(const Users& users) { batch_->SetMetadata(kUsersRow, Encode(users)); }
 
+absl::Status StateBuilder::SetQuotas(const Quotas& limits) {
+  if (limits.size() == 0) return absl::OkStatus();
+  RETURN_IF_ERROR(Commit());
+  Quotas& quotas = batch_->ChangeQuotas();
+  quotas = limits;
+  for (size_t i = 0; i < quotas.size(); ++i) {
+    quotas.use(i).keys = batch_->Count(RangeOfPrefix(quotas[i].prefix), batch_->revision());
+  }
+  return absl::OkStatus();
+}
+
 absl::StatusOr<SnapshotFileHeader> StateBuilder::Finish(Checksums checksums) {
   RETURN_IF_ERROR(Commit());
   RETURN_IF_ERROR(store_->Flush());

@@ -42,6 +42,8 @@ class StateBuilder {
   absl::StatusOr<bool> CompactStep();
   absl::Status ReplaceLeases(const std::vector<Lease>& leases);
   void SetUsers(const Users& users);
+  // Call it after adding the keys. As for a new quota, the leader measures the bytes in use later.
+  absl::Status SetQuotas(const Quotas& limits);
 
   // Makes the snapshot complete and durable. The builder must not be used afterwards.
   absl::StatusOr<SnapshotFileHeader> Finish(Checksums checksums);

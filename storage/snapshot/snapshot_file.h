@@ -97,10 +97,6 @@ inline absl::Status IgnoreProgress(std::string_view, uint64_t, uint64_t) {
 
 // The OnProgress step in which an export to etcd (storage/etcd/export.h) writes temporary files.
 inline constexpr std::string_view kSortingStep = "sorting";
-// The warning shown when a state with quotas is exported to etcd's format.
-inline constexpr char kEtcdFormatLacksQuotas[] =
-    "the backup does not include prefix quotas, because etcd's format cannot store them; to keep "
-    "them, declare them in the configuration, or take a backup with --snapshot-format=kvd";
 
 // Whether the SHA-256 at the end of the file must match its content.
 enum class CheckSha256 { kYes, kNo };

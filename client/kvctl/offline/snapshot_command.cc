@@ -94,14 +94,6 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
   if (source.warning) Warn(*source.warning);
   if (path == "-") return kOk;
-  if (IsEtcdFile(rocksdb::Env::Default(), path)) {
-    // etcd's format cannot store quotas, so warn unless all of them come from the configuration.
-    const auto list =
-        source.client->CallAndWait(client::kQuotaList, {}, {.timeout = absl::Seconds(2)});
-    if (!std::ranges::all_of(list.response.quotas(), &kvd::v1::QuotaStatus::declared)) {
-      Warn(kEtcdFormatLacksQuotas);
-    }
-  }
   std::string text = fmt::format("Snapshot saved at {}\n", path);
   if (!version->empty()) text += fmt::format("Server version {}\n", *version);
   PrintResult(arguments, text, {{"file", path}, {"version", *version}});

@@ -127,18 +127,23 @@ def test_wrong_declarations_stop_the_start(folder):
 
 
 @pytest.mark.parametrize("form", ["kvd", "etcd"])
-def test_a_backup_in_the_format_of_etcd_warns_that_it_lacks_the_quotas(new_cluster, folder, form):
-    cluster = new_cluster(1, [f"--snapshot-format={form}"]).start()
-    warning = "does not include prefix quotas"
-    assert warning not in cluster.kvctl("snapshot", "save", f"{folder}/without").stderr
-    cluster.kvctl("quota", "set", "/a/", "--keys=1")
-    assert (warning in cluster.kvctl("snapshot", "save", f"{folder}/with").stderr) == (form == "etcd")
-    if form == "etcd":
-        cluster.members[0].await_log(warning)
-        return
-    for name in "without", "with":
-        converted = cluster.kvctl("snapshot", "convert", "--to=etcd", f"{folder}/{name}", f"{folder}/{name}.db")
-        assert (warning in converted.stderr) == (name == "with")
+def test_quotas_survive_a_snapshot_in_the_format_of_etcd(new_cluster, folder, form):
+    old, new = new_cluster(1, [f"--snapshot-format={form}"]).start(), new_cluster(1)
+    for key in "/a/1", "/a/1", "/a/2", "/c":
+        old.kvctl("put", key, "value")
+    old.kvctl("quota", "set", "/a/", "--keys=2", "--bytes=1MiB")
+    old.kvctl("quota", "set", "/b/", "--writes-per-second=7")
+    old.kvctl("snapshot", "save", f"{folder}/{form}")
+    if form == "kvd":
+        old.kvctl("snapshot", "convert", "--to=etcd", f"{folder}/kvd", f"{folder}/etcd")
+    new.kvctl("snapshot", "restore", f"{folder}/etcd", f"--data-dir={new.members[0].data_dir}", "--bump-revision=0")
+    assert "quota" in new.start().kvctl("put", "/a/3", "value", check=False).stderr
+
+    def usage(cluster):
+        quotas = json.loads(cluster.kvctl("quota", "list", "-w=json").stdout)["quotas"]
+        return [{name: value for name, value in each.items() if not re.search("reject|writes$", name)} for each in quotas]
+
+    await_condition("the same limits and usage", lambda: usage(new) == usage(old))
 
 
 def import_keys(cluster, count, size=900, name=b""):

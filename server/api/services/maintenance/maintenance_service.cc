@@ -1,7 +1,6 @@
 #include "server/api/services/maintenance/maintenance_service.h"
 
 #include <fmt/format.h>
-#include <spdlog/spdlog.h>
 
 #include <algorithm>
 #include <memory>
@@ -70,7 +69,6 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
                              /*more_bytes=*/0);
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
-  if (parts.store.quotas() != nullptr) spdlog::warn("{}", kEtcdFormatLacksQuotas);
   return parts.options.export_to_etcd(parts.backend.env(), parts.store.Latest(), path,
                                       may_continue);
 }

@@ -23,10 +23,12 @@
 #include "base/descriptor.h"
 #include "base/log_limit.h"
 #include "base/same_file.h"
+#include "server/app/backup_directory.h"
 #include "server/ops/backup/node_backup.h"
 #include "server/ops/backup/restore.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
+#include "storage/disk/disk_watch.h"
 #include "storage/disk/pinned_directory.h"
 
 namespace kv {
@@ -203,6 +205,13 @@ void BackupStore::AddTo(NodeConfig& node) {
         std::bind_front(backup::Keyring::Read, rocksdb::Env::Default(), config_.backup.key_file);
     options.spare_bytes = std::bind_front(SpareBytesOf, config_.data_dir);
     options.verify = std::bind_front(VerifyInChild, config_.backup, store_.get());
+    if (config_.backup.url.starts_with("file://")) {
+      const auto directory =
+          std::make_shared<BackupDirectory>(WatchedDisk(), store_->UrlOf(""), config_.data_dir,
+                                            /*may_create=*/!config_.discovery.statefulset.empty());
+      options.check_mounted = std::bind_front(&BackupDirectory::CheckMounted, directory);
+      options.on_backup_seen = std::bind_front(&BackupDirectory::Remember, directory);
+    }
   }
   backup::AddToNode(std::move(options), node);
 }

@@ -122,21 +122,16 @@ void StoreSurvey::ReadStore(const std::shared_ptr<SurveyRequest>& request, uint6
     request->heads.push_back(std::move(head));
   });
   if (is_late()) return;
+  if (const absl::Status mounted = options_.check_mounted(); !mounted.ok()) {
+    add(ToBackupEnd(options_, 0, mounted));
+    return context_.handle->Post([request] { request->Finish(); });
+  }
   const absl::StatusOr<Keyring> keys = options_.read_keys();
   absl::StatusOr<std::vector<uint64_t>> ids =
       keys.ok() ? ListClusters(*options_.store) : keys.status();
   if (!ids.ok()) {
     cluster::BackupEnd end = ToBackupEnd(options_, 0, ids.status());
     end.absent = keys.ok() && absl::IsNotFound(ids.status());
-    const std::string url = options_.store->UrlOf("");
-    // A missing directory may be an unmounted volume, so report an error instead of an absent
-    // backup. Pods are exempt, because Kubernetes mounts all volumes before it starts them.
-    const bool in_pod = context_.config.discovery && context_.config.discovery->in_stateful_set();
-    if (end.absent && !in_pod && url.starts_with("file://") &&
-        !FileExists(context_.env, url.substr(url.find('/') + 2)).value_or(false)) {
-      end.absent = false;
-      end.error = fmt::format("the directory {} does not exist; mount or create it", url);
-    }
     add(std::move(end));
   } else {
     // Read the backup of cluster `first` before the others. If its history has forked, it has

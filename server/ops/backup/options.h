@@ -28,6 +28,10 @@ struct Options {
   bool restores_automatically = false;                 // --bootstrap-on-total-loss=restore
   std::function<absl::StatusOr<Keyring>()> read_keys;  // Called in each upload round.
   std::function<absl::Time()> now;                     // The wall clock, which may jump.
+  // Fails if the store's storage may not be mounted, so that its content proves nothing. May block.
+  std::function<absl::Status()> check_mounted = absl::OkStatus;
+  // Called after each round that found or stored the `head` object of this timeline. May block.
+  std::function<void(uint64_t timeline)> on_backup_seen = [](uint64_t) {};
   // Returns how many bytes the data directory may grow before writes are rejected. May block.
   std::function<uint64_t()> spare_bytes;
   // Restores the newest state into `directory`, verifies it, and records the result in the backup.

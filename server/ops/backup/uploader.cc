@@ -90,6 +90,7 @@ void Uploader::Round() {
       spdlog::warn("backup: {}", Message(status));
     }
   }
+  if (status.ok() && stored_.last.index != 0) parts_.options.on_backup_seen(TimelineId());
   // Run the base manager even after a failed upload: it deletes expired objects, which frees a full
   // store.
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
@@ -138,6 +139,8 @@ absl::Status Uploader::TryRound() {
     waiting_since_ = parts_.runtime.Uptime();
     return absl::OkStatus();
   }
+  // Once the member has read or written the backup, the store itself notices an unmount.
+  if (!HasJoinedTimeline()) RETURN_IF_ERROR(parts_.options.check_mounted());
   if (!HasJoinedTimeline() || parts_.runtime.Uptime() >= next_timeline_choice_at_) {
     // Ignore the error if this member already knows its timeline, so that it keeps uploading.
     if (absl::Status chosen = ChooseTimeline(); !chosen.ok() && !HasJoinedTimeline()) return chosen;

@@ -110,6 +110,7 @@ void RecoveryRun::Configure(const Host& host, NodeConfig& config) {
   config.force.request = SiteOf(host).order;
   if (has_marker_) config.member.marker = cluster_.platform().marker();
   if (!has_backup_) return;
+  config.force.discards_newer = store_is_away_;  // As the plan advises.
   backup::Options member;
   member.store = &store_;
   member.url = "mem";

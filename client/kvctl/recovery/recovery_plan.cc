@@ -679,6 +679,15 @@ class RecoveryPlanner {
     for (const Backup& backup : facts_.backups()) {
       if (IsNewerTimeline(facts_, backup, disk)) suffix = kDiscardNewer;
     }
+    const auto has_error = [](const Backup& backup) { return !backup.error().empty(); };
+    if (suffix.empty() && std::ranges::any_of(facts_.backups(), has_error)) {
+      Step(
+          "kvd rejects the request below if the backup may have newer writes that it cannot read. "
+          "If you can, fix the backup and rerun this command. To discard those writes instead, use "
+          "{} in place of {}",
+          NewForceRequest(disk, replaced_cluster_id, kDiscardNewer),
+          NewForceRequest(disk, replaced_cluster_id, suffix));
+    }
     if (!on_kubernetes()) {
       return Step("restart {0} with its usual flags and --force-new-cluster={0}={1}", disk.name(),
                   NewForceRequest(disk, replaced_cluster_id, suffix));

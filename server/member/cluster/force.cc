@@ -79,8 +79,15 @@ ForceDecision DecideByData(const ForceFacts& facts) {
     }
   }
   const recovery::Disk* other = recovery::NewestDisk(others, self.cluster_id());
-  if (other == nullptr || !IsNewer(recovery::LastOf(*other), own)) return {};
-  return reject("the disk of " + other->name(), recovery::LastOf(*other));
+  if (other != nullptr && IsNewer(recovery::LastOf(*other), own)) {
+    return reject("the disk of " + other->name(), recovery::LastOf(*other));
+  }
+  for (const BackupEnd& end : facts.others.backups) {
+    if (end.error.empty() || end.absent || end.irrelevant) continue;
+    return WouldLoseWrites(
+        facts, fmt::format("the backup may have newer data, but cannot be read ({})", end.error));
+  }
+  return {};
 }
 
 }  // namespace

@@ -3,8 +3,8 @@
 //
 // The flag names the cluster to abandon. The new cluster gets a different ID, so the flag is
 // harmless if it stays set. The request is rejected if the other members have a leader or could
-// elect one, or if another disk or the backup has newer data. It is ignored if the cluster has
-// already been replaced, because this member's data is then outdated.
+// elect one, or if another disk or the backup has newer data or can't be read. It is ignored if
+// the cluster has already been replaced, because this member's data is then outdated.
 //
 // An earlier forced recovery may have caused a fork (fork.h), in which both the old cluster and its
 // successor have writes. The operator may then name the successor instead, and this member's data

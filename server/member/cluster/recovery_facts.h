@@ -27,6 +27,10 @@ struct BackupEnd {
   // True if the backup's history diverges from the log of the member that read it, as after a fork.
   bool foreign = false;
   bool absent = false;  // The store is reachable but has no backup. `error` is also set.
+  // True if `error` is permanent and gives no reason to expect newer writes of the reader's
+  // cluster. Either the backup has no base, or it is another cluster's and is corrupt or needs
+  // another key.
+  bool irrelevant = false;
 
   // The next three fields come from the backup's `head` object, so they may be set despite `error`.
 

@@ -54,6 +54,11 @@ bool IsForeign(const Repository& repository, const RestorableEnd& end, const Lin
   return false;
 }
 
+bool HasNoBase(const Repository& repository) {
+  const absl::StatusOr<std::vector<Base>> bases = repository.ListBases();
+  return bases.ok() && bases->empty();
+}
+
 // The state of one StoreSurvey::Read. It belongs to the node's loop, so tasks on `reader_` may use
 // only the constants `deadline` and `own`.
 struct SurveyRequest {
@@ -146,6 +151,7 @@ void StoreSurvey::ReadStore(const std::shared_ptr<SurveyRequest>& request, uint6
       cluster::BackupEnd row = ToBackupEnd(options_, id, end);
       row.foreign = end.ok() && is_preferred(id) && std::ranges::count_if(*ids, is_preferred) > 1 &&
                     IsForeign(repository, *end, request->own);
+      row.irrelevant = IsUnreadable(end.status()) && (!is_preferred(id) || HasNoBase(repository));
       const auto found = repository.ReadHead();
       // If the `head` object is unreadable or missing, assume that this cluster was started with
       // the same --restore-from value as this process.
@@ -154,7 +160,11 @@ void StoreSurvey::ReadStore(const std::shared_ptr<SurveyRequest>& request, uint6
       if (found.ok() && found->head) add_head(ClusterBackup{id, *found->head});
       // If no key authenticates the `head` object, also report an error, because either the object
       // is forged or this member lacks a key.
-      if (end.ok() && NeedsOtherKey(end->head)) add(ToBackupEnd(options_, 0, end->head));
+      if (end.ok() && NeedsOtherKey(end->head)) {
+        cluster::BackupEnd locked = ToBackupEnd(options_, 0, end->head);
+        locked.irrelevant = !is_preferred(id);
+        add(std::move(locked));
+      }
     }
   }
   // Call BeginAboveClusters only to learn the highest revision in the store.

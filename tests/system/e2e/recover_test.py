@@ -285,7 +285,7 @@ def test_an_operator_may_discard_the_newer_backup(loss, new_cluster):
     assert keys(found) == ["early", "new"]
 
 
-def test_a_backup_that_hangs_is_named_and_blocks_nothing():
+def test_a_backup_that_hangs_is_named_and_must_be_discarded():
     with Cluster(2) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:
         last, lost = cluster.start().members
         put(last, "a")
@@ -296,7 +296,8 @@ def test_a_backup_that_hangs_is_named_and_blocks_nothing():
         said = await_plan([last], "lost its quorum")
         assert "could not query: the backup (" in said
         last.kill()
-        last.start(force_flag(said))
+        assert ":discard-newer" in said
+        last.start(force_flag(said) + ":discard-newer")
         cluster.await_healthy([last])
         assert keys(last) == ["a"]
         assert "cannot tell whether the backup has newer data" in last.log()

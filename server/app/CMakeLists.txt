@@ -1,6 +1,6 @@
 # The kvd process, which connects all other parts.
 kv_module(app COLD
-  SRCS admin_handlers.cc auth_loader.cc backup_directory.cc backup_store.cc
+  SRCS abandoned_directory.cc admin_handlers.cc auth_loader.cc backup_directory.cc backup_store.cc
        crash_report.cc default_auth.cc directory_watch.cc generated_ca.cc platform.cc port_security.cc process_log.cc
        restart.cc server.cc tls_enforcer.cc
   DEPS kv_app_config kv_ops_backup kv_ops_console kv_ops_monitor kv_ops_tracing kv_member kv_member_cluster

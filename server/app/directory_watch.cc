@@ -3,8 +3,14 @@
 #include <fmt/format.h>
 #include <sys/stat.h>
 
+#include <atomic>
+
+#include "base/status.h"
+#include "server/app/abandoned_directory.h"
 #include "server/app/restart.h"
 #include "storage/disk/disk_space.h"
+#include "storage/disk/disk_watch.h"
+#include "storage/disk/files.h"
 #include "storage/disk/pinned_directory.h"
 
 namespace kv {
@@ -25,7 +31,19 @@ std::string DirectoryId(const std::string& lock_file) {
                      about.st_mtim.tv_nsec);
 }
 
+// The data directory, once this process has locked it. Never freed.
+std::atomic<const std::string*> locked_data_dir = nullptr;
+
+// A mark is void if the member has used no other directory since it was set, as when an empty
+// volume was mounted by mistake and removed again. Only a process that kvd restarted can know that.
+bool WasAbandoned(const std::string& data_dir) {
+  const std::string id = DirectoryId(data_dir + "/LOCK");
+  return WasLeftForAnotherDirectory(id) ||
+         (IsMarkedAbandoned(data_dir) && !WasLastDirectoryInUse(id));
+}
+
 void RestartAfterChange(const std::string& change) {
+  if (const std::string* data_dir = locked_data_dir) MarkAbandonedIfReplaced(*data_dir);
   RestartProcess(
       fmt::format("the data directory has changed: {}; stopping writes and restarting", change),
       /*disk_full=*/false);
@@ -46,6 +64,9 @@ void RestartIfDirectoryIsLost() {
 }
 
 void RememberDataDirectory(const Config& config) {
+  // The member has got this far, so any mark is void. If it stays, the next start reports it.
+  RemoveFile(WatchedDisk(), AbandonedMarkPath(config.data_dir)).IgnoreError();
+  if (locked_data_dir == nullptr) locked_data_dir = new std::string(config.data_dir);
   if (const auto lock = ThePinnedDirectory()->ResolveForWrite(config.data_dir + "/LOCK")) {
     RecordDirectoryInUse(DirectoryId(lock->path));
   }
@@ -53,19 +74,30 @@ void RememberDataDirectory(const Config& config) {
 
 DirectoryWatch::DirectoryWatch(const Config& config)
     : root_(DataDirFlag(config)),
-      was_abandoned_(WasLeftForAnotherDirectory(DirectoryId(config.data_dir + "/LOCK"))) {}
+      data_dir_(config.data_dir),
+      was_abandoned_(WasAbandoned(data_dir_)) {}
+
+absl::Status DirectoryWatch::CheckNotAbandoned() const {
+  if (!was_abandoned_ || MustAwaitData()) return absl::OkStatus();
+  return absl::FailedPreconditionError(DescribeAbandonedFiles("start kvd"));
+}
+
+std::string DirectoryWatch::DescribeAbandonedFiles(std::string_view after_mount) const {
+  return fmt::format(
+      "{} contains outdated files that kvd used before switching to another directory, so its "
+      "volume is probably not mounted. Mount the volume again, and {}. To use the outdated files "
+      "instead, {}restart kvd",
+      root_, after_mount,
+      IsMarkedAbandoned(data_dir_) ? fmt::format("delete {} and ", AbandonedMarkPath(data_dir_))
+                                   : "");
+}
 
 std::string DirectoryWatch::DescribeWait() const {
   if (ThePinnedDirectory()->HasData()) {
     if (!was_abandoned_) {
       return fmt::format("waiting until the new files in {} have stopped changing", root_);
     }
-    return fmt::format(
-        "waiting for the data in {}: it now contains outdated files that kvd used before switching "
-        "to another directory, which happens when a volume is unmounted. Mount the volume again, "
-        "and kvd continues automatically. To use the outdated files instead, stop kvd and start it "
-        "again",
-        root_);
+    return "waiting for the data: " + DescribeAbandonedFiles("kvd continues automatically");
   }
   return fmt::format(
       "waiting for the data in {}: the directory changed while kvd was running, and now has no "

@@ -1,10 +1,12 @@
 // Restarts kvd when --data-dir no longer refers to the directory that kvd opened (see
-// storage/disk/pinned_directory.h), and keeps the new process from bootstrapping a cluster there.
+// storage/disk/pinned_directory.h). Keeps the new process from bootstrapping a cluster there, and
+// later processes from returning to the old directory (abandoned_directory.h).
 #pragma once
 
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "server/app/config/config.h"
 
@@ -26,6 +28,8 @@ class DirectoryWatch {
  public:
   explicit DirectoryWatch(const Config& config);
 
+  // Fails if the member must not start, because it has abandoned the directory's files.
+  absl::Status CheckNotAbandoned() const;
   // Returns a message that tells the operator why kvd is waiting. Use it if MustAwaitData() is
   // true.
   std::string DescribeWait() const;
@@ -35,8 +39,11 @@ class DirectoryWatch {
   void Check(bool serving);
 
  private:
+  std::string DescribeAbandonedFiles(std::string_view after_mount) const;
+
   const std::string root_;
-  // True if the member once used this directory, but has since run on another one.
+  const std::string data_dir_;
+  // True if the member once used this directory, but may have run on another one since.
   const bool was_abandoned_;
   std::optional<uint64_t> awaited_bytes_;  // The size of the awaited data at the last Check.
 };

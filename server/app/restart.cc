@@ -100,6 +100,11 @@ bool WasLeftForAnotherDirectory(std::string_view id) {
   return std::ranges::count(ids, id) > 0 && ids.back() != id;
 }
 
+bool WasLastDirectoryInUse(std::string_view id) {
+  const std::vector<std::string> ids = UsedDirectories();
+  return !ids.empty() && ids.back() == id;
+}
+
 void ExitInsteadOfRestarting(int exit_status) {
   const std::scoped_lock lock(restart_mutex);
   status_instead_of_restart = exit_status;

@@ -27,5 +27,7 @@ bool MustAwaitData();
 void RecordDirectoryInUse(std::string_view id);
 // Whether the member ran on the directory with this ID before a restart, and on another one since.
 bool WasLeftForAnotherDirectory(std::string_view id);
+// Whether the member ran on the directory with this ID before a restart, and on no other since.
+bool WasLastDirectoryInUse(std::string_view id);
 
 }  // namespace kv

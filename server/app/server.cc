@@ -335,6 +335,7 @@ absl::Status Server::Start() {
   disk_loop_->Post([this] { WatchDisk(); });
   RETURN_IF_ERROR(platform_.status);
   RETURN_IF_ERROR(CheckOwnerOfData(config_.data_dir));
+  RETURN_IF_ERROR(directory_.CheckNotAbandoned());
   RETURN_IF_ERROR(security_.LoadFiles());
   RETURN_IF_ERROR(backup_store_.CheckKeys());
   RETURN_IF_ERROR(auth_loader_.Start());

@@ -41,12 +41,6 @@ constexpr std::array kSignsOfData = {"/member/snap/db",     "/member/kvd.part", 
                                      "/member/kvd/restore", "/member/kvd/member", "/member/log",
                                      "/member/STATE"};
 
-// Checks the directory that `root` currently refers to, which need not be the pinned one.
-bool PathHasData(const std::string& root) {
-  return std::ranges::any_of(
-      kSignsOfData, [&root](const char* sign) { return access((root + sign).c_str(), F_OK) == 0; });
-}
-
 }  // namespace
 
 bool PinnedDirectory::Held::IsGone() const {
@@ -128,7 +122,7 @@ std::optional<std::string> PinnedDirectory::FindChange() {
     } else if (!IsSameFile(named, held.info)) {
       // Don't report a directory that was deleted and recreated empty. Our open files may be the
       // last copy of the data, and a restart would close them.
-      if (S_ISDIR(held.info.st_mode) && held.IsGone() && !PathHasData(root_)) continue;
+      if (S_ISDIR(held.info.st_mode) && held.IsGone() && !PathHasData()) continue;
       // Stat again, because overlayfs may renumber a directory when it is first written to.
       struct stat now{};
       if (fstat(held.descriptor->get(), &now) != 0 || !IsSameFile(named, now)) {
@@ -153,6 +147,18 @@ bool PinnedDirectory::HasData() {
   return std::ranges::any_of(kSignsOfData, [this](const char* sign) {
     return FileExists(root_ + sign, {}, nullptr).ok();
   });
+}
+
+bool PinnedDirectory::PathHasData() const {
+  return std::ranges::any_of(
+      kSignsOfData, [this](const char* sign) { return access((root_ + sign).c_str(), F_OK) == 0; });
+}
+
+std::shared_ptr<const Descriptor> PinnedDirectory::DescriptorOf(const std::string& path) {
+  const MutexLock lock(mutex_);
+  const auto held = pins_.find(path);
+  return !has_proc_ || held == pins_.end() || held->second.IsGone() ? nullptr
+                                                                    : held->second.descriptor;
 }
 
 std::optional<PinnedPath> PinnedDirectory::ResolveForWrite(const std::string& path) {

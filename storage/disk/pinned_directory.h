@@ -55,6 +55,11 @@ class PinnedDirectory : public rocksdb::FileSystemWrapper {
   bool WasEmptied();
   // Whether the pinned directory has a member's data, etcd's data or a restored backup.
   bool HasData();
+  // Like HasData, but for the directory that the root's path refers to now.
+  bool PathHasData() const;
+  // Returns the descriptor of the pinned directory `path`, even if the path has changed since. Null
+  // if the directory doesn't exist or /proc is missing.
+  std::shared_ptr<const Descriptor> DescriptorOf(const std::string& path);
 
   // Translates a path for a write that bypasses this class. Returns nullopt if the data directory
   // has been replaced or emptied, in which case the caller must not write.

@@ -9,6 +9,7 @@ import ctypes
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -280,7 +281,37 @@ def test_a_member_does_not_return_by_itself_to_the_data_under_its_volume(new_clu
         member.await_log("To use the outdated files instead", times=times)
         await_status(cluster, "Mount the volume again")
     assert member.stop() == 0
+
+    member.start()
+    assert member.await_exit() == 1
+    with way(member.data_dir, volume):
+        cluster.start()
+        assert value() == "real"
+        assert member.stop() == 0
+    os.remove(re.findall(r"cannot start: .* delete (\S+)", member.log())[-1])
     assert cluster.start().kvctl("get", "k").stdout == "interim"
+
+
+def test_files_under_an_empty_volume_are_abandoned_unless_it_is_unmounted_again(new_cluster):
+    require_mounts()
+    cluster = new_cluster(1, QUICK_ELECTION).start()
+    (member,) = cluster.members
+    cluster.kvctl("put", "k", "hidden")
+    (volume := member.folder / "volume").mkdir()
+    with mount(member.data_dir, volume):
+        member.await_log(WAITS)
+    cluster.await_healthy()
+    assert member.stop() == 0
+    assert cluster.start().kvctl("get", "k").stdout == "hidden"
+
+    with mount(member.data_dir, volume):
+        member.await_log(WAITS, times=2)
+        assert member.stop() == 0
+        cluster.start().kvctl("put", "k", "new")
+        assert member.stop() == 0
+    member.start()
+    assert member.await_exit() == 1
+    assert "outdated files" in member.log()
 
 
 def test_a_new_data_directory_may_be_named_with_a_trailing_dot(new_cluster, folder):

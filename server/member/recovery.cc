@@ -34,7 +34,12 @@ absl::StatusOr<RestoreOptions> SnapshotOwnData(NodeContext& context, DataDirecto
   for (const cluster::NodeStatus* other : ResponsesWithLog(facts.others.processes)) {
     known = std::max(known, other->holds().revision());
   }
-  const Revision first = FirstRevisionAt(context.config.now(), known);
+  const absl::Time now = context.config.now();
+  // If another cluster has already replaced this one, it may be unreachable. Assume that it began
+  // where this member would, but on a machine whose clock is hours ahead.
+  if (facts.self.superseded_by() != 0)
+    known = FirstRevisionAt(now, known) + 2 * static_cast<Revision>(kRevisionBump);
+  const Revision first = FirstRevisionAt(now, known);
   return RestoreOptions{.cluster_id = facts.self.cluster_id(),
                         .revision = copied.head.revision,
                         .cluster_version = copied.cluster_version,

@@ -3,6 +3,7 @@
 #include <rocksdb/env.h>
 
 #include <algorithm>
+#include <cstdlib>
 #include <vector>
 
 #include "base/status.h"
@@ -108,15 +109,17 @@ absl::StatusOr<SnapshotInfo> Unpack(rocksdb::Env* env, const SnapshotExtractor& 
 Revision FirstRevisionAt(absl::Time now, Revision known) {
   constexpr absl::Time kEpoch = absl::FromUnixSeconds(1'767'225'600);  // 2026-01-01, UTC.
   constexpr absl::Duration kTimePerRevision = absl::Microseconds(10);
-  constexpr Revision kClockMax = 98'000'000'000'000;  // Reached in 2057.
-  constexpr Revision kCycle = 1'000'000'000'000;      // 116 days.
+  constexpr Revision kClockMax = 98'000'000'000'000;            // Reached in 2057.
+  constexpr auto kBump = static_cast<Revision>(kRevisionBump);  // About three hours.
   const Revision clock = (now - kEpoch) / kTimePerRevision;
   if (clock > known && clock < kClockMax) return clock;
   // The clock is wrong, or the revisions are ahead of it, for example after an explicit jump. Jump
   // from `known` instead, by a distance that still depends on the time, so that two restores of the
-  // same backup differ.
-  return std::min(known, kRevisionMax) + static_cast<Revision>(kRevisionBump) +
-         (clock % kCycle + kCycle) % kCycle;
+  // same backup differ. If the clock is only slightly behind, a short jump lets it catch up soon.
+  known = std::min(known, kRevisionMax);
+  Revision cycle = kBump;
+  while (cycle < std::abs(known - clock) && cycle < 1000 * kBump) cycle *= 2;
+  return known + kBump + (clock % cycle + cycle) % cycle;
 }
 
 Revision RestoreOptions::ChooseAbove() const { return from_clock ? std::max(revision, above) : 0; }

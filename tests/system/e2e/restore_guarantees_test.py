@@ -9,6 +9,7 @@ import pytest
 from kvdtest.backups import flags, restore, single, status_text, write
 from kvdtest.cluster import Cluster, await_condition
 from kvdtest.members import identity, joiners
+from kvdtest.statefulset import Pods
 from kvdtest.stores import QUICK_ELECTION
 
 NEW = "--initial-cluster-state=new"
@@ -135,6 +136,24 @@ def test_the_status_says_how_to_run_alone_if_the_others_never_start(snapshot, ma
         restored.kill()
         restored.start(advice)
         cluster.await_healthy([restored])
+
+
+@pytest.mark.namespaces
+def test_a_restored_pod_serves_alone_once_the_statefulset_is_scaled_to_one(tmp_path):
+    with Pods(1) as source:
+        source.await_members()
+        source.kvctl("snapshot", "save", tmp_path / "backup.db")
+    with Pods(2) as pods:
+        restored, other = pods.pod(0), pods.pod(1)
+        restore(tmp_path / "backup.db", restored.data_dir)
+        pods.run(other)
+        other.await_log("not a member yet")
+        (other.data_dir / "restore").mkdir()  # It will exit before it receives the data.
+        pods.run(restored)
+        assert other.await_exit() == 1
+        await_condition("the advice", lambda: re.search("a second voter.*scale the StatefulSet", status_text(pods)))
+        pods.scale(1)
+        pods.await_healthy([restored])
 
 
 def test_restore_cluster_id_halts_on_unrelated_data_but_may_be_left_over(tmp_path):

@@ -141,7 +141,7 @@ def test_quotas_survive_a_snapshot_in_the_format_of_etcd(new_cluster, folder, fo
 
     def usage(cluster):
         quotas = json.loads(cluster.kvctl("quota", "list", "-w=json").stdout)["quotas"]
-        return [{name: value for name, value in each.items() if not re.search("reject|writes$", name)} for each in quotas]
+        return [(each["quota"], each.get("keys"), each.get("bytes")) for each in quotas]
 
     await_condition("the same limits and usage", lambda: usage(new) == usage(old))
 

@@ -35,7 +35,8 @@ namespace kv {
 namespace {
 
 // The verifier is the child process that test-restores the backup. Its argv is: kVerifierName, the
-// backup URL, the key file, the cluster ID, a scratch directory, and the result of IdentifyFolder.
+// backup URL, the key file, the cluster ID, a scratch directory, the result of IdentifyFolder, and
+// optionally a duration to add to the wall clock.
 constexpr char kVerifierName[] = "kvd-verify";
 constexpr int kVerifierArguments = 6;
 // Nice 10 gives about 10% of the normal CPU share. With less, the verifier could starve.
@@ -91,7 +92,11 @@ absl::Status VerifyNewest(char** argv) {
   // The store rejects a directory that lacks what it has read, but it would still
   // accept a copy, which must not get the record of this verification.
   RETURN_IF_ERROR(CheckSameFolder(argv[1], argv[5]));
-  return replay->RecordVerification(absl::Now());
+  absl::Duration correction;
+  if (argv[6] != nullptr && !absl::ParseDuration(argv[6], &correction)) {
+    return InvalidArgument("{} is not a duration", argv[6]);
+  }
+  return replay->RecordVerification(absl::Now() + correction);
 }
 
 // Prints the result to stderr for the parent process, and returns the exit status. If the backup is
@@ -134,7 +139,8 @@ absl::StatusOr<pid_t> SpawnSelf(std::vector<std::string> words, Descriptor error
 // Runs the verifier with the scratch directory `directory`, and waits for its result. Kills it as
 // soon as `wanted` returns false.
 absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint64_t cluster_id,
-                           const std::string& directory, const std::function<bool()>& wanted) {
+                           const std::string& directory, absl::Duration clock_correction,
+                           const std::function<bool()>& wanted) {
   constexpr int kPollMilliseconds = 200;
   // This listing only checks that the backup directory hasn't been replaced. The child must not
   // write to a directory that the member's own store would reject.
@@ -153,10 +159,10 @@ absl::Status VerifyInChild(const BackupConfig& config, ObjectStore* store, uint6
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return absl::ErrnoToStatus(errno, "cannot open a pipe");
   const Descriptor errors(ends[0]);
-  ASSIGN_OR_RETURN(const pid_t child,
-                   SpawnSelf({kVerifierName, config.url, config.key_file,
-                              fmt::format("{:x}", cluster_id), inherited, folder},
-                             Descriptor(ends[1]), *pinned->directory));
+  ASSIGN_OR_RETURN(const pid_t child, SpawnSelf({kVerifierName, config.url, config.key_file,
+                                                 fmt::format("{:x}", cluster_id), inherited, folder,
+                                                 absl::FormatDuration(clock_correction)},
+                                                Descriptor(ends[1]), *pinned->directory));
   std::string text;
   bool ended = false;
   while (!ended && wanted()) {
@@ -252,7 +258,7 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
 }
 
 std::optional<int> RunIfVerification(int argc, char** argv) {
-  if (argc != kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
+  if (argc < kVerifierArguments || std::strcmp(argv[0], kVerifierName) != 0) return std::nullopt;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   // PDEATHSIG doesn't fire if the member has already died. In that case nobody reads the stderr
   // pipe, which poll reports as an error.

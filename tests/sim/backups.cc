@@ -142,8 +142,9 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
   member.read_keys = [this] { return keys_; };
   config.member.now = member.now = [&access] { return access.Now(); };
   member.spare_bytes = [&access] { return access.spare_bytes; };
-  member.verify = [this, &access](uint64_t, const std::string&, const auto& wanted) {
-    absl::Status status = Verify(access, wanted);
+  member.verify = [this, &access](uint64_t, const std::string&, absl::Duration correction,
+                                  const auto& wanted) {
+    absl::Status status = Verify(access, correction, wanted);
     // Another member may delete expired objects during a slow verification.
     if (absl::IsDataLoss(status) && !checker_.tampered() &&
         Message(status).find("is missing") == std::string::npos) {
@@ -154,7 +155,8 @@ void Backups::Configure(const Host& host, NodeConfig& config) {
   backup::AddToNode(std::move(member), config);
 }
 
-absl::Status Backups::Verify(Access& access, const std::function<bool()>& wanted) {
+absl::Status Backups::Verify(Access& access, absl::Duration clock_correction,
+                             const std::function<bool()>& wanted) {
   ASSIGN_OR_RETURN(auto planner, backup::Planner::Open({&access, cluster_.id(), keys_}));
   RETURN_IF_ERROR(planner.Inspect().status());
   ScratchDisk scratch;
@@ -164,7 +166,7 @@ absl::Status Backups::Verify(Access& access, const std::function<bool()>& wanted
     return wanted() ? absl::OkStatus() : absl::CancelledError("it was cancelled");
   };
   ASSIGN_OR_RETURN(const auto replay, backup::Replay::Run(planner, options));
-  return replay->RecordVerification(access.Now());
+  return replay->RecordVerification(access.Now() + clock_correction);
 }
 
 void Backups::AddKey() {

@@ -31,7 +31,8 @@ class Backups {
   class Access;
   Access& AccessOf(const Host& host);
   void Configure(const Host& host, NodeConfig& config);
-  absl::Status Verify(Access& access, const std::function<bool()>& wanted);
+  absl::Status Verify(Access& access, absl::Duration clock_correction,
+                      const std::function<bool()>& wanted);
   void AddKey();
   void NextFault();
   void DoFault(Host& host, Time until);

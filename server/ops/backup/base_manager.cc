@@ -368,7 +368,8 @@ absl::Status BaseManager::Verify(const Repository& repository) {
            parts_.runtime.Uptime() - begun < kVerificationTimeout;
   };
   const std::string path = parts_.directory + "/verification";
-  absl::Status status = parts_.options.verify(repository.cluster_id(), path, wanted);
+  absl::Status status = parts_.options.verify(repository.cluster_id(), path,
+                                              parts_.Now() - parts_.options.now(), wanted);
   RemoveDirectory(parts_.env, path).IgnoreError();
   next_check_ = begun;
   // Don't report the failure if a gap or a change of uploader may have caused it. Retry instead.

@@ -35,9 +35,10 @@ struct Options {
   // Returns how many bytes the data directory may grow before writes are rejected. May block.
   std::function<uint64_t()> spare_bytes;
   // Restores the newest state into `directory`, verifies it, and records the result in the backup.
-  // Blocks, but gives up soon after `wanted` returns false. DataLoss means a corrupt backup.
+  // The record's time is the wall clock's plus `clock_correction`. Blocks, but gives up soon after
+  // `wanted` returns false. DataLoss means a corrupt backup.
   std::function<absl::Status(uint64_t cluster_id, const std::string& directory,
-                             const std::function<bool()>& wanted)>
+                             absl::Duration clock_correction, const std::function<bool()>& wanted)>
       verify;
   // Like AddRestore, but restores a continuous backup. It reads the one at --restore-from if that
   // is a URL, and otherwise that of RestoreOptions::cluster_id under --backup-url. Empty if
@@ -51,10 +52,14 @@ struct Options {
   size_t segment_bytes = size_t{4} << 20;  // A log segment is closed once it reaches this size.
   uint64_t journal_bytes_max = uint64_t{1} << 30;
 
-  // Returns the cluster time, or the wall clock's time while the member doesn't know it. The result
-  // is rounded up, so that a restore to a time doesn't include a write that was sent later.
+  // Returns the cluster time if the wall clock is more than a second away from it. Otherwise the
+  // wall clock is more exact, because the cluster time drifts between its corrections. The result
+  // is rounded up, so that a restore to a time never includes a write that was sent later.
   int64_t NowMillis(std::optional<absl::Time> cluster_time) const {
-    return absl::ToUnixMillis(cluster_time ? *cluster_time : now()) + 1;
+    const absl::Time own = now();
+    const bool is_skewed =
+        cluster_time && absl::AbsDuration(*cluster_time - own) > absl::Seconds(1);
+    return absl::ToUnixMillis(is_skewed ? *cluster_time : own) + 1;
   }
 };
 

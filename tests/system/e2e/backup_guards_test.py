@@ -37,7 +37,7 @@ def test_a_leader_with_a_slow_clock_records_the_cluster_time(new_cluster, folder
     await_condition("the cluster time", lambda: "behind the cluster time" in status_text(cluster))
     cluster.kvctl("move-leader", identity(slow)[1])
     cluster.kvctl("put", "k", "v")
-    between = time.time() + 0.5  # The cluster time is only as exact as a round trip is short.
+    between = time.time() + 0.5  # Leaves room for the error of the cluster time.
     await_condition("a later time", lambda: time.time() > between + 0.5)
     write(cluster, "del", "k")
     assert exported(url, f"--key-file={key}", f"--to-time={rfc3339(between)}") == {"k": b"v"}

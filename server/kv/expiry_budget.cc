@@ -14,9 +14,9 @@ namespace {
 
 // Expiry can't use up this much space before the members' disk reports show it.
 constexpr uint64_t kPlentyOfSpace = uint64_t{2} << 30;
-// The time within which a member flushes a write, measures its disk, and reports the result.
+// The time within which a member applies a write, measures its disk, and reports the result.
 constexpr absl::Duration kDiskReportDelay = absl::Seconds(4);
-// The free space that expiry leaves for the Raft log and for other members' unflushed writes.
+// The free space that expiry leaves for the Raft log and for compactions.
 constexpr uint64_t kExpiryReserve = uint64_t{12} << 20;
 // Up to kSmallExpiry bytes per kDiskReportDelay may go further, so that locks are still released.
 constexpr uint64_t kSmallExpiry = uint64_t{64} << 10;
@@ -67,7 +67,7 @@ std::optional<uint64_t> ExpiryBudget::Allowance(const Mvcc& store, const Replica
   if (reported >= kPlentyOfSpace) return std::nullopt;
   const std::optional<uint64_t> own = store.database().FreeBytes();
   if (!own) return std::nullopt;
-  const uint64_t free = Excess(reported.value_or(*own), store.database().UnflushedBytes());
+  const uint64_t free = reported.value_or(Excess(*own, store.database().UnflushedBytes()));
   // Deleting all keys would write at most twice their size.
   if (free >= std::min(kPlentyOfSpace, 2 * store.data_bytes() + kExpiryReserve)) {
     return std::nullopt;

@@ -257,6 +257,7 @@ void HealthStatsExchange::OnAnswer(MemberId id, absl::Duration sent_at,
   // Use the shortest recent round trip, because a busy CPU inflates the others.
   own.round_trips[id] = std::ranges::min(peer.trips);
   ReadClocks(id, sent_at, *response);
+  if (facts_.now < publish_early_until_) PublishEarly();
   TransferIfDue(id);
 }
 
@@ -299,15 +300,25 @@ void HealthStatsExchange::AnnounceStop() {
   }
 }
 
-bool HealthStatsExchange::OnPeerStopping(MemberId id) {
-  if (!facts_.members.IsMember(id)) return false;
-  if (!stopping_since_.insert_or_assign(id, parts_.loop.Now()).second) return false;
+void HealthStatsExchange::OnPeerStopping(MemberId id) {
+  if (!facts_.members.IsMember(id)) return;
+  if (!stopping_since_.insert_or_assign(id, parts_.loop.Now()).second) return;
+  // Writes now depend on the other disks, so don't rely on reports that are two seconds old.
+  publish_early_until_ = parts_.loop.Now() + kRoundInterval;
+  for (const MemberId other : facts_.members.voters) {
+    if (other != self_ && other != id) Poll(other, /*probe_disk=*/false);
+  }
+  PublishEarly();
+}
+
+void HealthStatsExchange::PublishEarly() {
   const std::shared_ptr<const ClusterHealthStats> last = parts_.board.Get().health_stats;
-  if (last == nullptr) return false;
+  if (last == nullptr) return;
   ClusterHealthStats health_stats = *last;
-  health_stats.stopping.insert(id);
+  health_stats.members = facts_.health_stats;
+  for (const auto& [id, since] : stopping_since_) health_stats.stopping.insert(id);
   parts_.board.PublishHealthStats(std::move(health_stats));
-  return true;
+  parts_.on_stop();
 }
 
 void HealthStatsExchange::OnShutdown() {

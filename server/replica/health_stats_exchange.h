@@ -5,6 +5,7 @@
 #pragma once
 
 #include <deque>
+#include <functional>
 #include <map>
 #include <set>
 
@@ -37,6 +38,7 @@ class HealthStatsExchange {
     Applier& applier;
     const Pacer& pacer;
     StatusBoard& board;
+    std::function<void()> on_stop;  // Called when statistics are published early because of a stop.
   };
   HealthStatsExchange(const ReplicaOptions& options, Parts parts);
 
@@ -50,8 +52,8 @@ class HealthStatsExchange {
   // Tells the other members that this one is about to stop, so that they neither transfer
   // leadership to it nor count on its disk space.
   void AnnounceStop();
-  // Adds `id` to ClusterHealthStats::stopping. Returns false if that changes nothing.
-  bool OnPeerStopping(MemberId id);
+  // Adds `id` to ClusterHealthStats::stopping, and gets fresh statistics from the other members.
+  void OnPeerStopping(MemberId id);
   // On the leader, OnShutdown and OnRemovalDue start a leadership transfer at once, if possible.
   void OnShutdown();
   void OnRemovalDue(std::set<MemberId> remaining);
@@ -67,6 +69,7 @@ class HealthStatsExchange {
 
   void Measure();
   void Publish();
+  void PublishEarly();
   // Updates the values that need no sampling, and returns this member's statistics.
   HealthStats& Refresh();
   void ProbeDisk();
@@ -87,7 +90,8 @@ class HealthStatsExchange {
   std::map<MemberId, absl::Duration> stopping_since_;  // See ClusterHealthStats::stopping.
   Window sync_times_, cpu_delays_, throttles_, apply_delays_;
   absl::Duration next_round_;
-  absl::Duration lateness_;  // How late this round's ticks fired, in total.
+  absl::Duration publish_early_until_;  // Until then, each answer is published at once.
+  absl::Duration lateness_;             // How late this round's ticks fired, in total.
   int ticks_ = 0;
   // The commit index halfway through the last round. A member that hasn't reached it is behind.
   Index mid_round_commit_ = 0;

@@ -99,9 +99,13 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
       std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_, *board_);
   reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
+  const auto notify = [this] {
+    loop_->AssertCurrent();
+    if (listener_.notify) listener_.notify();
+  };
   health_stats_ = std::make_unique<HealthStatsExchange>(
       options_, HealthStatsExchange::Parts{parts_, *loop_, core_, *peers_, *log_, *applier_,
-                                           flusher_->pacer(), *board_});
+                                           flusher_->pacer(), *board_, notify});
 }
 
 // Stops the raft and log loops before any field is destroyed, because they post to the other loops.
@@ -138,7 +142,7 @@ void Replica::Start() {
   handlers.peer_down = loop_->Bind([this](MemberId peer) {
     loop_->AssertCurrent();
     core_.PeerDown(peer);
-    if (health_stats_->OnPeerStopping(peer) && listener_.notify) listener_.notify();
+    health_stats_->OnPeerStopping(peer);
   });
   handlers.peer_identified = loop_->Bind([this](LocalIdentity peer) {
     loop_->AssertCurrent();
@@ -211,8 +215,7 @@ void Replica::ServeCalls() {
   });
   ServeCall<pb::HealthStatsRequest>(kStoppingCall, [this](auto& request, PeerCompletion caller) {
     loop_->AssertCurrent();
-    const MemberId peer = request.header().from_member_id();
-    if (health_stats_->OnPeerStopping(peer) && listener_.notify) listener_.notify();
+    health_stats_->OnPeerStopping(request.header().from_member_id());
     caller.Answer(std::string());
   });
   ServeCall<pb::VerifyRequest>(kVerifyCall, [this](auto& request, PeerCompletion caller) {
@@ -633,9 +636,7 @@ bool Replica::answers_delayed() const { return loop_->answers_delayed(); }
 void Replica::AnnounceStop() {
   loop_->Post([this] {
     loop_->AssertCurrent();
-    if (shutdown_) return;
-    health_stats_->AnnounceStop();
-    if (listener_.notify) listener_.notify();
+    if (!shutdown_) health_stats_->AnnounceStop();
   });
 }
 

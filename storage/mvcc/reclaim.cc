@@ -27,7 +27,7 @@ constexpr uint64_t kMovedBytesBetweenRounds = uint64_t{512} << 20;
 constexpr uint64_t kMoveReserveBytes = uint64_t{10} << 20;
 constexpr int64_t kIdleCalls = 20;  // See Mvcc::Reclaim.
 // With less free space than kNearlyFullBytes, Reclaim flushes as soon as kEarlyFlushBytes are
-// buffered. The free space that the member reports then reflects its writes.
+// buffered, while they still fit. The flush also shows how little compressible data really needs.
 constexpr uint64_t kNearlyFullBytes = uint64_t{128} << 20;
 constexpr uint64_t kEarlyFlushBytes = uint64_t{4} << 20;
 

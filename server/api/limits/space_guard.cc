@@ -111,6 +111,11 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
     const uint64_t backlog = std::min(parts_.replica->backlog_bytes(), disk->used);
     disk->used -= backlog;
     disk->free += backlog;
+    // Count unflushed writes as used, or their flush would take space that was promised to others.
+    const uint64_t unflushed =
+        std::min(parts_.store->mvcc()->database().UnflushedBytes(), disk->free);
+    disk->used += unflushed;
+    disk->free -= unflushed;
     parts_.replica->SetDiskSpace(*disk);
     const bool is_short = disk->IsTooSmallFor(parts_.store->data_bytes());
     if (is_short && !was_short_) {
@@ -129,12 +134,12 @@ std::optional<DiskSpace> SpaceGuard::MeasureOwnDisk() {
 void SpaceGuard::Measure() {
   own_disk_ = MeasureOwnDisk();
   parts_.replica->SetFullStandby(IsFullStandby());
-  UpdateLimits(parts_.replica->Status().health_stats.get());
+  UpdateLimits(parts_.replica->Status().health_stats.get(), kUnlimited);
 }
 
 void SpaceGuard::NoticeStops() {
   const auto reported = parts_.replica->Status().health_stats;
-  if (reported && !std::ranges::includes(stopping_, reported->stopping)) UpdateLimits(&*reported);
+  if (reported && !reported->stopping.empty()) UpdateLimits(reported.get(), disk_limit_);
 }
 
 // Records the voters' disks, and decides which of them the next writes depend on.
@@ -142,7 +147,6 @@ SpaceGuard::Voters SpaceGuard::SurveyVoters(const ClusterHealthStats* reported) 
   const raft::Members members = parts_.store->members();
   HealthStatsByMember health_stats = reported ? reported->members : HealthStatsByMember();
   health_stats[parts_.replica->id()].disk = own_disk_;
-  stopping_ = reported ? reported->stopping : std::set<MemberId>();
   std::erase_if(voter_disks_, [&](const auto& disk) { return !members.IsVoter(disk.first); });
   Voters voters{.present = {}, .absent = {}, .needed = std::ssize(members.voters) / 2 + 1};
   std::vector<MemberId> about_to_stop;
@@ -150,7 +154,7 @@ SpaceGuard::Voters SpaceGuard::SurveyVoters(const ClusterHealthStats* reported) 
     const auto reaches_voter = [id](const auto& other) {
       return other.second.round_trips.contains(id);
     };
-    const bool stops = stopping_.contains(id);
+    const bool stops = reported != nullptr && reported->stopping.contains(id);
     if (const std::optional<DiskSpace>& disk = health_stats[id].disk) {
       (stops ? about_to_stop : voters.present).push_back(id);
       voter_disks_[id].space = *disk;
@@ -168,7 +172,7 @@ SpaceGuard::Voters SpaceGuard::SurveyVoters(const ClusterHealthStats* reported) 
   return voters;
 }
 
-void SpaceGuard::UpdateLimits(const ClusterHealthStats* reported) {
+void SpaceGuard::UpdateLimits(const ClusterHealthStats* reported, int64_t disk_limit_max) {
   const raft::Members members = parts_.store->members();
   const auto [present, absent, needed] = SurveyVoters(reported);
   std::vector<DiskSpace> disks;
@@ -177,8 +181,9 @@ void SpaceGuard::UpdateLimits(const ClusterHealthStats* reported) {
   disk_capacity_ = capacity;
   // All members admit writes at the same time, so each gets a share of the spare space.
   const int64_t shares = kDiskCopiesPerValue * std::max<int64_t>(std::ssize(members.All()), 1);
-  disk_limit_ = std::max(LimitOf(needed, disks, DataBytes(), shares),
-                         LimitWithStandIn(needed, present, absent, shares));
+  disk_limit_ =
+      std::min(disk_limit_max, std::max(LimitOf(needed, disks, DataBytes(), shares),
+                                        LimitWithStandIn(needed, present, absent, shares)));
   const int64_t limit = std::min(QuotaBytes(), std::max(capacity, disk_limit_.load()));
   limit_ = limit == kUnlimited ? 0 : limit;
   if (IsAtDiskLimit()) return;
@@ -198,11 +203,14 @@ int64_t SpaceGuard::LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberI
   for (const MemberId id : present) {
     VoterDisk& disk = voter_disks_.at(id);
     all.push_back(disk.space);
-    // Reserve three quarters of the free space. The reserve must not shrink along with the free
-    // space, or a long outage would fill the disk.
+    // Reserve three quarters of the free space. Once the disk is low, the reserve must not shrink
+    // along with the free space, or a long outage would fill the disk.
     const uint64_t free = disk.space.free;
-    disk.reserve = absent.empty() ? 0 : std::max({disk.reserve, free - free / 4, kReserveBytesMin});
-    usable.push_back({.free = free - std::min(free, disk.reserve)});
+    const bool stands_in = !absent.empty() && disk.space.IsTooSmallFor(parts_.store->data_bytes());
+    const uint64_t reserve =
+        std::max({stands_in ? disk.reserve : 0, free - free / 4, kReserveBytesMin});
+    disk.reserve = stands_in ? reserve : 0;
+    usable.push_back({.free = free - std::min(free, reserve)});
   }
   const int64_t room = ReachedBy(needed, usable, &DiskSpace::free);
   if (absent.empty() || room == 0) return 0;

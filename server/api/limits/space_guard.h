@@ -24,7 +24,6 @@
 #include <map>
 #include <memory>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
@@ -83,8 +82,8 @@ class SpaceGuard {
   // Measures the disk, and starts reclaiming the space of deleted data if that is worthwhile. Call
   // it about once a second, always from the same thread.
   void Measure();
-  // Applies rule 3 without waiting for the next Measure, if a voter has begun to stop since the
-  // last one. Call it from the same thread.
+  // While a member is stopping or down, lowers the limit to what the latest reports allow, without
+  // waiting for the next Measure. Call it from the same thread.
   void NoticeStops();
 
  private:
@@ -96,7 +95,7 @@ class SpaceGuard {
 
   std::optional<DiskSpace> MeasureOwnDisk();
   Voters SurveyVoters(const ClusterHealthStats* reported);
-  void UpdateLimits(const ClusterHealthStats* reported);
+  void UpdateLimits(const ClusterHealthStats* reported, int64_t disk_limit_max);
   int64_t LimitWithStandIn(ptrdiff_t needed, const std::vector<MemberId>& present,
                            const std::vector<MemberId>& absent, int64_t shares);
   uint64_t ProjectedBytes() const;
@@ -125,7 +124,6 @@ class SpaceGuard {
   };
   std::map<MemberId, VoterDisk> voter_disks_;
   std::optional<DiskSpace> own_disk_;  // The result of MeasureOwnDisk.
-  std::set<MemberId> stopping_;        // The stopping members that the limits take into account.
   // True while UpdateAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
 

@@ -17,6 +17,7 @@ from kvdtest.space import NO_SPACE, small_disk
 from kvdtest.users import Client
 
 MIB = 1 << 20
+LIMIT = "etcd_server_quota_backend_bytes"
 HALTED = "of free space"
 
 
@@ -92,18 +93,14 @@ def test_a_burst_after_a_voter_stops_does_not_fill_the_low_disk(new_cluster, sta
     cluster.kvctl("snapshot", "save", str(short.folder / "flushed"), endpoints=short.endpoint)
     other_program = leave_free(short, 14, stack)
     short.await_log("low disk space: kvd uses")
-    await_condition("the report", lambda: "m3 is low on space" in cluster.kvctl("status", check=False).stderr)
-    time.sleep(1)  # The members also poll each other's disks once a second.
 
     if how == "stopping":
         leaving.signal(signal.SIGTERM)
-        leaving.await_log("stopping in")
-    elif how == "stopped":
-        leaving.stop()
+        for member in cluster.members:
+            await_condition("the lower limit", lambda member=member: metric(member, LIMIT) < 500 * MIB)
     else:
-        leaving.kill()
-        healthy.await_log("lost the connection to")
-    time.sleep(0.1)
+        leaving.stop() if how == "stopped" else leaving.kill()
+        time.sleep(0.4)  # The polls alone would take a second or more to notice.
     for member in [healthy, short, *[leaving] * (how == "stopping")] * 15:
         answer = Client(member).ask("KV/Put", key="k", value=os.urandom(MIB))
         assert not isinstance(answer, str) or NO_SPACE in answer

@@ -58,12 +58,14 @@ Platform::Platform(Runtime* runtime, const Config& config) : worker(runtime) {
           .record = fmt::format("_peer._tcp.{}.{}.svc", discovery.peer_service, name_space)});
   if (discovery.marker) {
     marker = std::make_unique<kube::ConfigMapMarker>(
-        client.get(),
-        kube::ConfigMapMarker::Options{.name_space = name_space,
-                                       .name = discovery.MarkerName(),
-                                       .statefulset = discovery.statefulset,
-                                       .data_dir = config.data_dir,
-                                       .default_auth = discovery.auth_new_clusters_only});
+        client.get(), kube::ConfigMapMarker::Options{
+                          .name_space = name_space,
+                          .name = discovery.MarkerName(),
+                          .statefulset = discovery.statefulset,
+                          .data_dir = config.data_dir,
+                          .has_root_password = !config.services.auth.root_password_file.empty(),
+                          .default_auth = discovery.auth_new_clusters_only,
+                          .restores = !config.node.restore.from.empty()});
   }
   const auto secret = [&](const std::string& name) {
     return name.empty() ? nullptr : std::make_unique<kube::Secret>(client.get(), name_space, name);

@@ -195,9 +195,10 @@ void ConfigMapMarker::ReadForBootstrap(
 
 void ConfigMapMarker::Write(BootstrapMarker marker,
                             absl::AnyInvocable<void(absl::Status) &&> done) {
-  if (!options_.default_auth || marker.phase == BootstrapMarker::Phase::kNone)
+  if (!options_.has_root_password || marker.phase == BootstrapMarker::Phase::kNone)
     return WriteWith(std::move(marker), /*default_auth=*/false, std::move(done));
-  if (marker.phase == BootstrapMarker::Phase::kForming && marker.superseded.empty())
+  if (options_.default_auth && marker.phase == BootstrapMarker::Phase::kForming &&
+      (marker.superseded.empty() || options_.restores))
     return WriteWith(std::move(marker), /*default_auth=*/true, std::move(done));
   // If this read returns another version than `marker` has, the write fails anyway.
   ReadStored([this, marker = std::move(marker),

@@ -2,9 +2,10 @@
 // (hexadecimal), data.phase ("forming" or "formed") and data.superseded (ids separated by commas).
 //
 // data.defaultAuthCluster is the ID of the cluster that gets authentication by default
-// (server/app/default_auth.h). The write that announces the very first cluster sets it, so no crash
-// can separate the two, and every cluster that replaces that one inherits it. Because it holds an
-// ID, it doesn't carry over to a cluster that was created without the option or by an older kvd.
+// (server/app/default_auth.h). The write that announces the very first cluster, or one that an
+// operator restores, sets it, so no crash can separate the two. Every cluster that replaces that
+// one inherits it. Because it holds an ID, it doesn't carry over to a cluster that was created
+// without a root password or by an older kvd.
 //
 // The Helm chart creates the ConfigMap without these keys, so that applying the chart again does
 // not reset them. This class only updates the ConfigMap and never creates it.
@@ -24,7 +25,10 @@ class ConfigMapMarker final : public cluster::BootstrapMarkerStore {
     std::string name;  // The name of the ConfigMap.
     std::string statefulset{};
     std::string data_dir{};
-    bool default_auth = false;  // Whether Write maintains data.defaultAuthCluster.
+    // These three decide when Write sets data.defaultAuthCluster.
+    bool has_root_password = false;  // --auth-root-password-file
+    bool default_auth = false;       // --auth-new-clusters-only
+    bool restores = false;           // --restore-from
   };
   // `client` must outlive this object.
   ConfigMapMarker(ApiClient* client, Options options);

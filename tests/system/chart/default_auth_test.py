@@ -193,3 +193,24 @@ def test_the_decision_survives_a_forced_recovery_and_a_reinstallation():
         del pods.marker["data"]
         pods.deploy()
         await_condition("the marker", lambda: pods.marker.get("data", {}).get("defaultAuthCluster") == new)
+
+
+def test_a_rollback_from_explicit_authentication_does_not_open_the_cluster():
+    with Installation(persistent=False) as pods:
+        for enabled in None, True, None:
+            pods.deploy(enabled=enabled)
+            assert not pods.is_open()
+            await_condition("the marker", lambda: pods.marker["data"]["phase"] == "formed")
+
+
+def test_root_can_log_in_after_a_restore_that_replaces_an_open_cluster(folder):
+    with Installation() as pods:
+        pods.deploy()
+        pods.as_root("put", "k", "v")
+        assert pods.as_root("snapshot", "save", folder / "snapshot").returncode == 0
+    with Installation(persistent=False) as pods:
+        pods.deploy(enabled=False)
+        assert pods.is_open()
+        await_condition("the marker", lambda: pods.marker["data"]["phase"] == "formed")
+        pods.deploy(f"--restore-from={folder}/snapshot")
+        assert pods.as_root("get", "k").stdout == "v"

@@ -246,7 +246,7 @@ void Reload(const kv::ConfigSources& sources, kv::Server& server, std::string& l
 
 int ReportConfigError(const absl::Status& status) {
   std::fprintf(stderr, "kvd: %s\n", std::string(kv::Message(status)).c_str());
-  // An init system should retry after EIO or a DNS failure.
+  // An init system should retry after EIO, or while the network is coming up.
   return kv::IsTransientDiskError(status) || absl::IsUnavailable(status) ? 1 : 2;
 }
 

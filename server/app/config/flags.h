@@ -148,7 +148,7 @@ absl::Status FillDiscovery(const ConfigSources& sources, Config& config);
 bool ListsOnlyLoopback(const DiscoveryConfig& discovery);
 // Fills the listen URLs that the user left unset, once this member's peer URL is known. Without TLS
 // or a peer secret, the member listens only on its own address and loopback. Returns UNAVAILABLE if
-// its host name doesn't resolve, which may be temporary.
+// that address doesn't resolve or isn't on this machine, which may be temporary.
 absl::Status FillJoinListenUrls(const ConfigSources& sources, Config& config);
 // Fills `config.node` and `config.stop` from `config.discovery`.
 void DeriveDiscovery(Config& config);

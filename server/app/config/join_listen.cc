@@ -44,8 +44,9 @@ absl::StatusOr<std::vector<std::string>> ListedAddresses(const ConfigSources& so
     return Unavailable("cannot resolve {}, the host name of this member; {}", host, advice);
   }
   if (own.empty()) {
-    return InvalidArgument(
-        "this member's address is {}, but no interface of this machine has it; {}", host, advice);
+    // At boot, DHCP or a VPN may not have assigned the address yet.
+    return Unavailable("this member's address is {}, but no interface of this machine has it; {}",
+                       host, advice);
   }
   if (!std::ranges::all_of(own, IsLoopbackHost)) return own;
   const std::vector<std::string> remote = RemotePeers(sources, config);

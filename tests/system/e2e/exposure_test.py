@@ -39,11 +39,11 @@ def add_process(cluster, name):
     return cluster.members[-1]
 
 
-def assert_refuses(member, flags, *words):
+def assert_refuses(member, flags, *words, status=2):
     (member.folder / "log").write_text("")
     member.start(*flags)
     await_condition("the refusal", lambda: member.exit_status() is not None or "ready to serve" in member.log())
-    assert member.exit_status() == 2, member.log()
+    assert member.exit_status() == status, member.log()
     member.await_exit()
     last_line = member.log().splitlines()[-1]
     assert all(word in last_line for word in words), last_line
@@ -155,7 +155,7 @@ def test_join_listens_only_on_the_listed_address_and_loopback(new_cluster):
     (member,) = cluster.members
     member.arguments = lambda: [f"--data-dir={member.data_dir}", "--name=a", *FAST]
     listen_flags = "--listen-client-urls", "--listen-peer-urls"
-    assert_refuses(member, ["--join=a=10.7.0.1"], "10.7.0.1", *listen_flags)
+    assert_refuses(member, ["--join=a=10.7.0.1"], "10.7.0.1", *listen_flags, status=1)  # systemd retries.
     assert_refuses(member, ["--join=a=debian,b=10.7.0.1"], "127.0.1.1", *listen_flags)
     assert_refuses(member, ["--join=a=127.0.0.1,b=10.7.0.1"], "loopback", *listen_flags)
 

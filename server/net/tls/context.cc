@@ -141,14 +141,22 @@ bool Context::AllowsNameOf(X509& certificate) const {
 
 bool Context::MayShareCaWith(const Context& other) const {
   const auto is_root = [](const Owned<X509>& ca) { return X509_self_signed(ca.get(), 0) == 1; };
+  // Whether `ca` is an intermediate whose issuer is missing from its file.
+  const auto lacks_issuer = [&](const Owned<X509>& ca, const Context& context) {
+    return !is_root(ca) && std::ranges::none_of(context.authorities_, [&ca](const auto& issuer) {
+      return X509_check_issued(issuer.get(), ca.get()) == X509_V_OK;
+    });
+  };
   for (const Owned<X509>& own : authorities_) {
     for (const Owned<X509>& theirs : other.authorities_) {
       if (EVP_PKEY_eq(X509_get0_pubkey(own.get()), X509_get0_pubkey(theirs.get())) == 1) {
         return true;
       }
-      // If one CA is a root and the other an intermediate, assume that they are related, because
-      // the files may omit the certificates between them.
-      if (is_root(own) != is_root(theirs)) return true;
+      // An intermediate of unknown origin may descend from the other file's root.
+      if ((is_root(own) && lacks_issuer(theirs, other)) ||
+          (is_root(theirs) && lacks_issuer(own, *this))) {
+        return true;
+      }
       if (!is_root(own) && (X509_check_issued(own.get(), theirs.get()) == X509_V_OK ||
                             X509_check_issued(theirs.get(), own.get()) == X509_V_OK)) {
         return true;

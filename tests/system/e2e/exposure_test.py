@@ -76,7 +76,9 @@ def test_an_empty_member_refuses_one_ca_for_clients_and_peers():
         # Either kind of credentials opens the port, so adding a secret doesn't close it.
         assert_refuses(member, [*both, peer_secret(cluster)], "--peer-cert-allowed-cn")
         assert_refuses(member, [*clients, "--peer-auto-tls"], "--peer-secret-file")
-        for way_out in "--peer-cert-allowed-cn=member", f"--trusted-ca-file={other.cert}":
+        chain = cluster.folder / "chain"
+        chain.write_text(Authority(cluster.folder / "issuing", parent=other).own.cert.read_text() + other.cert.read_text())
+        for way_out in "--peer-cert-allowed-cn=member", f"--trusted-ca-file={chain}":
             (member.folder / "log").write_text("")
             member.start(*both, way_out)
             member.await_log("ready to serve")

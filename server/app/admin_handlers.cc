@@ -113,8 +113,7 @@ std::vector<std::string> WaitReasons(const Node& node) {
   return std::move(status.waits);
 }
 
-std::string ForAnonymousCallers(const Config& config, std::string text) {
-  if (!config.RequiresUsers()) return text;
+std::string WithoutBackupUrl(const Config& config, std::string text) {
   for (const std::string& url : {config.backup.url, config.node.restore.from}) {
     if (!IsObjectStoreUrl(url)) continue;
     const std::string location(WithoutTrailingSlashes(url.substr(0, url.find('?'))));
@@ -131,7 +130,7 @@ api::AdminHandlers ForAnonymousCallers(const Config& config, api::AdminHandlers 
           done = std::move(done)](absl::StatusOr<kvd::v1::NodeStatusResponse> status) mutable {
       if (status.ok()) {
         status->clear_warnings();
-        for (std::string& wait : *status->mutable_waits()) wait = ForAnonymousCallers(config, wait);
+        for (std::string& wait : *status->mutable_waits()) wait = WithoutBackupUrl(config, wait);
       }
       std::move(done)(std::move(status));
     });

@@ -11,10 +11,11 @@ namespace kv {
 // describes the corruption. Thread-safe.
 std::vector<std::string> WaitReasons(const Node& node);
 
-// A process that isn't serving clients tells anybody what it is waiting for. If its settings
-// require users, these functions hide the backup URL in `text`, and the URL and the warnings in
-// NodeStatus. `config` must outlive the handlers.
-std::string ForAnonymousCallers(const Config& config, std::string text);
+// A process that isn't serving clients tells anybody what it is waiting for, which may quote the
+// backup URL. Returns `text` with a placeholder instead.
+std::string WithoutBackupUrl(const Config& config, std::string text);
+// If the settings require users, removes that URL and the warnings from NodeStatus. `config` must
+// outlive the handlers.
 api::AdminHandlers ForAnonymousCallers(const Config& config, api::AdminHandlers handlers);
 
 // Both pointers must outlive the handlers. Calls that the node drops while it stops are answered

@@ -371,8 +371,8 @@ absl::Status Server::Start() {
 // Describes what the member is waiting for, such as the other initial members or an operator.
 std::string Server::Waits() const {
   if (std::string waits = default_auth_.waits(); !waits.empty()) return waits;
-  return ForAnonymousCallers(config_,
-                             fmt::format("{}", fmt::join(node_.membership_status().waits, "; ")));
+  const std::string waits = fmt::format("{}", fmt::join(node_.membership_status().waits, "; "));
+  return config_.RequiresUsers() ? WithoutBackupUrl(config_, waits) : waits;
 }
 
 // Gets the cluster's status as JSON for the web console.
@@ -381,8 +381,7 @@ void Server::ReadClusterJson(api::Done<std::string> done) {
   // `loop_`.
   if (!serving_) {
     const std::string reasons = fmt::format("{}", fmt::join(WaitReasons(node_), "; "));
-    return std::move(done)(
-        api::ToJson(api::DiagnoseWaiting(ForAnonymousCallers(config_, reasons))));
+    return std::move(done)(api::ToJson(api::DiagnoseWaiting(WithoutBackupUrl(config_, reasons))));
   }
   loop_->Post([this, done = std::move(done)]() mutable {
     if (!serving_) return ReadClusterJson(std::move(done));

@@ -111,9 +111,10 @@ std::optional<std::string> MembershipLeader::RefuseAtWeakPort(const cluster::Joi
     context_.Warn(fmt::format("rejected a join request: name={} reason={}",
                               QuoteForLog(request.name()), why));
   }
-  return cluster::RetryJoin(
-      fmt::format("{} accepts no new members, because clients must authenticate but {}",
-                  context_.config.name, why));
+  // Leave out the reason, because the joining process shows the answer to anybody.
+  return cluster::RetryJoin(fmt::format(
+      "{} accepts no new members until its security settings are corrected; see its log",
+      context_.config.name));
 }
 
 Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration timeout) {

@@ -348,7 +348,8 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
     AddProblem(cluster, Problem::CRITICAL,
                fmt::format("member {} refuses joins, because clients must authenticate but {}",
                            name, member.weak_peer_port()),
-               "Until the peer port is protected, a member that loses its disk is not replaced.");
+               "Until the peer port is protected, a member that loses its disk is not replaced. If "
+               "such a member holds up the change, remove it with `kvctl member remove`.");
   }
   for (const std::string& warning : member.warnings()) {
     if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk")) {

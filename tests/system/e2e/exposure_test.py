@@ -107,6 +107,7 @@ def test_a_member_with_data_refuses_joins_until_it_has_a_peer_secret():
         stranger.start()
         stranger.await_log("accepts no new members")
         assert identity(stranger) is None
+        assert "does not authenticate" not in stranger.log()
         stranger.kill()
 
         member.stop()

@@ -12,6 +12,7 @@
 #include <cerrno>
 #include <chrono>
 #include <csignal>
+#include <cstdint>
 #include <cstdlib>
 #include <cstring>
 #include <filesystem>
@@ -73,6 +74,15 @@ int PollMilliseconds(absl::Duration timeout) {
   return static_cast<int>(absl::ToInt64Milliseconds(absl::Ceil(bounded, absl::Milliseconds(1))));
 }
 
+// Returns the fields of a /proc/PID/stat file, starting with the third, which is the state.
+std::istringstream ReadStatFields(const std::filesystem::path& path) {
+  // The format is "PID (NAME) STATE PARENT ...", and the name may contain any character.
+  std::string stat;
+  std::ifstream file(path);
+  std::getline(file, stat, '\0');
+  return std::istringstream(stat.substr(stat.rfind(')') + 1));
+}
+
 // Returns the running descendants of this process, parents first, without `skipped` and theirs.
 std::vector<pid_t> Descendants(const std::vector<pid_t>& skipped = {}) {
   std::error_code error;
@@ -83,11 +93,7 @@ std::vector<pid_t> Descendants(const std::vector<pid_t>& skipped = {}) {
        entry.increment(error)) {
     const auto pid = ParseNumber<pid_t>(entry->path().filename().string());
     if (!pid || std::ranges::count(skipped, *pid) > 0) continue;
-    // The format is "PID (NAME) STATE PARENT ...", and the name may contain any character.
-    std::string stat;
-    std::ifstream file(entry->path() / "stat");
-    std::getline(file, stat, '\0');
-    std::istringstream fields(stat.substr(stat.rfind(')') + 1));
+    std::istringstream fields = ReadStatFields(entry->path() / "stat");
     char state = 0;
     pid_t parent = 0;
     if (fields >> state >> parent) children.emplace(parent, *pid);
@@ -99,6 +105,25 @@ std::vector<pid_t> Descendants(const std::vector<pid_t>& skipped = {}) {
   return {found.begin() + 1, found.end()};
 }
 
+// Replaces the name and the command line, so that `killall kvctl` and `pkill -f` spare this
+// process.
+void RenameProcess(std::string_view name) {
+  prctl(PR_SET_NAME, std::string(name).c_str());
+  constexpr int kArgStartField = 48;  // See proc_pid_stat(5).
+  std::istringstream fields = ReadStatFields("/proc/self/stat");
+  std::string skipped;
+  for (int field = 3; field < kArgStartField; ++field) fields >> skipped;
+  uintptr_t begin = 0;
+  uintptr_t end = 0;
+  fields >> begin >> end;
+  // argv[0] isn't the first word if the dynamic loader was run as a program.
+  const auto argv0 = reinterpret_cast<uintptr_t>(program_invocation_name);
+  if (argv0 < begin || argv0 >= end) return;
+  char* const words = program_invocation_name - (argv0 - begin);
+  std::fill_n(words, end - begin, '\0');
+  name.copy(words, end - begin - 1);
+}
+
 // The code of the supervisor process. All its signals are blocked.
 class SupervisorProcess {
  public:
@@ -106,7 +131,7 @@ class SupervisorProcess {
       : socket_(socket), program_(std::move(program)), program_mask_(program_mask) {}
 
   [[noreturn]] void Run(sigset_t signals) {
-    prctl(PR_SET_NAME, "lock-supervisor");  // Survive `killall kvctl`.
+    RenameProcess("lock-supervisor");
     prctl(PR_SET_CHILD_SUBREAPER, 1);
     std::signal(SIGCHLD, SIG_DFL);
     sigaddset(&signals, SIGCHLD);

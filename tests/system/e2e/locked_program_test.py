@@ -95,6 +95,7 @@ def test_a_program_that_finishes_can_leave_a_daemon(single, lock):
 @pytest.mark.parametrize("victim", ["kvctl", "group", "parent"])
 def test_the_program_dies_with_kvctl(lock, victim):
     kvctl, (parent, *pids) = lock(f"printf '%s ' $PPID; {STUBBORN}")
+    assert b"kvctl" not in pathlib.Path(f"/proc/{parent}/cmdline").read_bytes()  # `pkill -f` would kill both.
     os.kill({"kvctl": kvctl.pid, "group": -kvctl.pid, "parent": parent}[victim], signal.SIGKILL)
     await_condition("all processes to exit", lambda: not running(pids))
 

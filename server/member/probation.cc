@@ -97,6 +97,13 @@ void Probation::OnCallerStatus(const PeerStatuses& seen) {
   if (!IsActive() || identity.claimed_by != 0 || !caller.ok() || !caller->has_holds()) return;
   const uint64_t other = caller->cluster_id();
   if (other == 0 || other == identity.cluster_id || OverridesClaim(force_, identity, other)) return;
+  // If both clusters were just created by members with the same names, nothing shows which of them
+  // is the mistake, and each would stop the other.
+  if (caller->on_probation() && !identity.bootstrapped_alone() &&
+      std::ranges::count(identity.record->initial_members(), caller->name(),
+                         &cluster::InitialMember::name) > 0) {
+    return;
+  }
   // Check that the caller still counts this process as a member. It might only be dialing a removed
   // member to notify it of the removal.
   const raft::Members members = cluster::MembersOf(*caller);

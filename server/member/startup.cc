@@ -420,6 +420,7 @@ cluster::NodeStatus Startup::node_status() const {
   cluster::NodeStatus status = bootstrap_ ? bootstrap_->bootstrap().node_status()
                                           : StatusOf(MakeBootstrapOptions(), disk_.identity());
   if (!halt_reason_.empty()) status.set_state(kvd::internal::HALTED);
+  status.set_on_probation(disk_.identity().on_probation);
   add_running_status_(status);
   return status;
 }

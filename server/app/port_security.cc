@@ -215,7 +215,8 @@ std::string PortSecurity::WhyPeerPortIsWeaker(bool auth_enabled) const {
   return has_users || rejects_some_certificates ? shared_ca_ : "";
 }
 
-// Returns a warning if unauthenticated callers can use the peer port.
+// Returns a warning if unauthenticated callers can use the peer port. Like DescribeSharedCa's, it
+// must begin with "the peer port", which hides it from anonymous callers (RemovePrivateFacts).
 std::string PortSecurity::DescribeOpenPeerPort() const {
   for (const Url& url : config_.listen_peer_urls) {
     if (config_.HasPeerSecret()) {

@@ -630,7 +630,12 @@ bool AuthenticatesClients(const Cluster& cluster) {
 void RemovePrivateFacts(Cluster& cluster) {
   for (MemberStatus& member : *cluster.mutable_members()) {
     member.clear_settings();
-    member.clear_warnings();
+    const auto is_private = [&url = member.backup().url()](const std::string& warning) {
+      return warning.starts_with("the peer port") ||
+             (!url.empty() && warning.find(url) != std::string::npos);
+    };
+    auto& warnings = *member.mutable_warnings();
+    warnings.erase(std::remove_if(warnings.begin(), warnings.end(), is_private), warnings.end());
     member.clear_weak_peer_port();
     if (!member.error().empty()) member.set_error("it is not responding");
     if (member.has_disk_health()) member.mutable_disk_health()->clear_next_step();

@@ -42,8 +42,8 @@ kvd::v1::Upgrade DiagnoseUpgrade(const kvd::v1::ClusterStatusResponse& cluster,
 
 // Whether any member requires credentials, so that anonymous callers may not see everything.
 bool AuthenticatesClients(const kvd::v1::ClusterStatusResponse& cluster);
-// Removes what anonymous callers may not see: settings, the backup URL, and free text that may
-// quote them. Call it before Diagnose, which copies such facts into the problems.
+// Removes what anonymous callers may not see: settings, the backup URL, and whether the peer
+// port is protected. Call it before Diagnose, which copies such facts into the problems.
 void RemovePrivateFacts(kvd::v1::ClusterStatusResponse& cluster);
 // Adds a problem that counts those which only `full` has, so that `cluster` doesn't look healthy.
 void AddHiddenProblems(const kvd::v1::ClusterStatusResponse& full,

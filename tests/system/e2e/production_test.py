@@ -89,12 +89,9 @@ def test_status_names_the_member_with_another_root_password(new_cluster):
         (member.folder / "root").write_text(f"canary-{member.name}")
         member.start(f"--auth-root-password-file={member.folder / 'root'}")
     differs = "--auth-root-password-file does not contain the current root password"
-    as_root = ("--user=root:canary-m1", "status")
-    await_condition("the problem", lambda: f"m2: {differs}" in cluster.kvctl(*as_root, check=False).stderr)
-    shown = cluster.kvctl(*as_root, "-w", "json", check=False)
-    assert f"m1: {differs}" not in shown.stderr
+    await_condition("the problem", lambda: [text.split(",")[0] for text in problems(m1)] == [f"m2: {differs}"])
     m2.await_log(differs)
-    assert not re.search(r"canary|\$2b\$", shown.stdout + json.dumps(status(m2)) + m2.log())
+    assert not re.search(r"canary|\$2b\$", json.dumps(status(m2)) + m2.log())
     replace(m2.folder / "root", "canary-m1")
     await_condition("no problem", lambda: problems(m1) == [])
 

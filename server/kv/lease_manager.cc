@@ -151,6 +151,10 @@ void LeaseManager::OnLeadership() {
   });
 }
 
+void LeaseManager::SetPaused(bool paused) {
+  if (paused_.exchange(paused) && !paused) OnLeadership();
+}
+
 bool LeaseManager::LeadsIn(uint64_t term) const {
   return replica_.leading() && replica_.term() == term;
 }
@@ -159,7 +163,7 @@ bool LeaseManager::LeadsIn(uint64_t term) const {
 // leases yet. If it waited for the first grant, Lessor::Begin would treat that lease as inherited
 // from the previous leader and extend it by an election timeout.
 void LeaseManager::CheckLeadership() {
-  if (!replica_.leading()) return StopLeading();
+  if (paused_ || !replica_.leading()) return StopLeading();
   const uint64_t term = replica_.term();
   // Enable OnLeases before OnEstablished loads the leases, so that no change is missed.
   listening_.store(true);

@@ -86,6 +86,9 @@ class LeaseManager {
   void OnCommitted(const Entry& entry);  // See ReplicaParts::on_committed.
   // Starts or stops tracking lease deadlines. The replica calls it when the leadership changes.
   void OnLeadership();
+  // While paused, the manager acts as if this member didn't lead, so that no lease expires before
+  // clients can renew it. Pause before the replica starts. Thread-safe.
+  void SetPaused(bool paused);
 
   // Renews the leases in `ids`, which must not be empty, and returns their TTLs. The whole batch
   // needs one leadership confirmation and at most one log entry. If a lease's checkpoint can't be
@@ -154,6 +157,7 @@ class LeaseManager {
 
   // True while this member is the leader. OnLeases passes changes to the loop only then.
   std::atomic<bool> listening_ = false;
+  std::atomic<bool> paused_ = false;
 
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);
   ExpiryBudget expiry_budget_ ABSL_GUARDED_BY(*loop_);

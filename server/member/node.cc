@@ -98,6 +98,7 @@ void Node::Run(MemberData data) {
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, store(), *replica_,
       config_.replica.tick * config_.replica.raft.election_ticks, config_.lease_metrics);
+  leases_->SetPaused(identity().awaits_second_voter);
   for (const BackgroundTask::Factory& create : config_.tasks) {
     tasks_.push_back(create({context_.runtime, *replica_, store(), backend(), context_.env,
                              disk_.Path("member/outgoing")}));
@@ -290,6 +291,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
       context_.Report(cluster::State::kMember, {*wait});
       return look_again();
     }
+    leases_->SetPaused(false);
     context_.Report(cluster::State::kMember, {});
     return std::move(done)();
   }

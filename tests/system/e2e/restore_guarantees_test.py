@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import time
 
 import pytest
 
@@ -113,6 +114,21 @@ def test_a_restored_cluster_serves_once_a_second_voter_has_the_data(snapshot, ne
     restored.kill()
     restored.start()
     cluster.await_healthy([restored])
+
+
+def test_leases_start_to_run_only_when_the_restored_cluster_serves(new_cluster, tmp_path):
+    with single() as source:
+        lease = source.start().kvctl("lease", "grant", "600").stdout.split()[1]
+        source.kvctl("snapshot", "save", tmp_path / "backup.db")
+    cluster = new_cluster(2, QUICK_ELECTION)
+    restored, other = cluster.members
+    restore_and_lose_the_other_member(cluster, tmp_path / "backup.db")
+    time.sleep(5)
+    released = time.monotonic()
+    other.start()
+    cluster.await_healthy([restored])
+    left = json.loads(cluster.kvctl("lease", "timetolive", lease, "-w", "json").stdout)["ttl"]
+    assert 600 - left <= time.monotonic() - released + 1
 
 
 @pytest.mark.parametrize("make", [Cluster, joiners])

@@ -260,6 +260,10 @@ int DryRun(kv::Config config) {
     fmt::print("wait: another process is using {}\n", config.data_dir);
     return 1;
   }
+  if (const absl::Status usable = kv::DirectoryWatch(config).CheckNotAbandoned(); !usable.ok()) {
+    fmt::print("refuse: {}\n", kv::Message(usable));
+    return kv::ExitStatusOf(usable);
+  }
   config.node.member.now = absl::Now;
   const kv::DiskFacts facts =
       kv::Inspect(kv::WatchedDisk(), config.node.member, config.node.storage, config.node.force);

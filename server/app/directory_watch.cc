@@ -86,7 +86,7 @@ std::string DirectoryWatch::DescribeAbandonedFiles(std::string_view after_mount)
   return fmt::format(
       "{} contains outdated files that kvd used before switching to another directory, so its "
       "volume is probably not mounted. Mount the volume again, and {}. To use the outdated files "
-      "instead, {}restart kvd",
+      "instead, or if you copied them here on purpose, {}restart kvd",
       root_, after_mount,
       IsMarkedAbandoned(data_dir_) ? fmt::format("delete {} and ", AbandonedMarkPath(data_dir_))
                                    : "");

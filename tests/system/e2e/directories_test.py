@@ -312,6 +312,9 @@ def test_files_under_an_empty_volume_are_abandoned_unless_it_is_unmounted_again(
     member.start()
     assert member.await_exit() == 1
     assert "outdated files" in member.log()
+    member.start("--dry-run")
+    assert member.await_exit() == 1
+    assert member.log().count("refuse: ") == 1
 
 
 def test_a_new_data_directory_may_be_named_with_a_trailing_dot(new_cluster, folder):

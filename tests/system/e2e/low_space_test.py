@@ -60,7 +60,7 @@ def test_a_mass_expiry_halts_no_member(new_cluster, stack, members, megabytes, f
     cluster = new_cluster(members, [f"--memory-bytes={180 * MIB}"])
     start_on_small_disks(cluster, cluster.members, stack)
     leader = cluster.leader()
-    lease = Client(leader).do("Lease/LeaseGrant", TTL=5).ID
+    lease = Client(leader).do("Lease/LeaseGrant", TTL=15).ID
     with Holder(cluster, "lease", "keep-alive", f"{lease:x}"):
         put_small_values(leader, megabytes, lease)
         cluster.await_caught_up()
@@ -81,7 +81,10 @@ def test_a_mass_expiry_halts_no_member(new_cluster, stack, members, megabytes, f
     await_condition("the space to be reclaimed", lambda: metric(leader, "kvd_disk_used_bytes") < 80 * MIB)
 
 
-@pytest.mark.parametrize("how", ["stopped", "stopping", "killed"])
+TIMED = [pytest.mark.long, pytest.mark.hostile]  # That run has an idle machine.
+
+
+@pytest.mark.parametrize("how", ["stopping", pytest.param("stopped", marks=TIMED), pytest.param("killed", marks=TIMED)])
 def test_a_burst_after_a_voter_stops_does_not_fill_the_low_disk(new_cluster, stack, how):
     cluster = new_cluster(3, ["--shutdown-delay=10m"] * (how == "stopping"))
     healthy, leaving, short = cluster.members

@@ -280,8 +280,8 @@ Flags SecurityFlags(Config& config) {
       {"auth-root-password-file", Into(config.services.auth.root_password_file),
        "file with the root password; enables authentication permanently", "none", kUsers},
       {"auth-new-clusters-only", Into(config.discovery.auth_new_clusters_only),
-       "in a StatefulSet, ignore --auth-root-password-file if the first cluster was created "
-       "without this flag, or restored from a backup without authentication",
+       "in a StatefulSet, use --auth-root-password-file only for a new cluster, not for an "
+       "upgraded one",
        "false", kUsers},
       {"auth-users-file", Into(config.services.auth.users_file),
        "YAML file that declares users and the key prefixes they can access; reloaded automatically",

@@ -10,9 +10,8 @@
 //     deletion first rewrites the old versions and a compaction needs space for its output. This
 //     raises no alarm, so writes resume as soon as there is room.
 //  3. While a voter that had room is stopping or down, for example during a rolling update, a voter
-//  that fails
-//     rule 2 can take its place in that quorum. Writes may then use only a quarter of that voter's
-//     free space, because the cluster loses its quorum if the disk fills up.
+//     that fails rule 2 can take its place in that quorum. Writes may then use only a quarter of
+//     that voter's free space, because the cluster loses its quorum if the disk fills up.
 //
 // Deletions and compactions always pass. The data can exceed a limit by the writes that the member
 // doesn't know of: those in flight on other members, and its own that timed out but commit later.

@@ -8,7 +8,7 @@ from kvdtest.users import Client
 
 ENHANCE_YOUR_CALM = 11
 # The HTTP/2 error codes that a library turns into RESOURCE_EXHAUSTED or PERMISSION_DENIED, or
-# retries by itself: FLOW_CONTROL_ERROR, REFUSED_STREAM, ENHANCE_YOUR_CALM and INADEQUATE_SECURITY.
+# retries automatically: FLOW_CONTROL_ERROR, REFUSED_STREAM, ENHANCE_YOUR_CALM and INADEQUATE_SECURITY.
 PROMISE_NO_EFFECT = {3, 7, ENHANCE_YOUR_CALM, 12}
 PINGS = frame(PING, 0, 0, bytes(8)) * 4
 

@@ -103,18 +103,18 @@ def test_a_member_with_data_refuses_joins_until_it_has_a_peer_secret():
         member.await_log("authentication is enabled")
         status = cluster.kvctl(AS_ROOT, "status", check=False)
         assert status.returncode == 5 and re.search("refuses joins.*--peer-secret-file", status.stderr)
-        stranger = add_process(cluster, "m2")
-        stranger.start()
-        stranger.await_log("accepts no new members")
-        assert identity(stranger) is None
-        assert "does not authenticate" not in stranger.log()
-        stranger.kill()
+        joiner = add_process(cluster, "m2")
+        joiner.start()
+        joiner.await_log("accepts no new members")
+        assert identity(joiner) is None
+        assert "does not authenticate" not in joiner.log()
+        joiner.kill()
 
         member.stop()
         secret = peer_secret(cluster)
         member.start(exposed(member), password, secret)
-        stranger.start(exposed(stranger), password, secret)
-        await_condition("the join", lambda: identity(stranger))
+        joiner.start(exposed(joiner), password, secret)
+        await_condition("the join", lambda: identity(joiner))
 
 
 @pytest.mark.namespaces
@@ -127,10 +127,10 @@ def test_a_follower_does_not_forward_joins_from_its_weak_peer_port():
         Client(leader).enable()
         Client(follower).login("root")
         cluster.listed = ["m2"]
-        stranger = add_process(cluster, "m3")
-        stranger.start("--leader-priority=1")
+        joiner = add_process(cluster, "m3")
+        joiner.start("--leader-priority=1")
         follower.await_log("rejected a join request")
-        stranger.await_log("m2 accepts no new members")
+        joiner.await_log("m2 accepts no new members")
 
 
 @pytest.mark.namespaces

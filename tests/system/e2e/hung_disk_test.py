@@ -29,7 +29,7 @@ def is_slow(member):
 
 
 def assert_ends_as_stale(stream):
-    """Allows progress messages before the end, but not for ever."""
+    """Allows progress messages before the end, but not forever."""
     await_condition("the end of the stream", lambda: not isinstance(stream.read_answer(), Message))
     assert stream.headers["grpc-status"] == UNAVAILABLE and STALE in stream.headers["grpc-message"]
 
@@ -38,8 +38,8 @@ def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_clus
     cluster = new_cluster(3)
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
-    sick = next(member for member in cluster.members if member is not leader)
-    client, healthy = Client(sick), Client(leader)
+    degraded = next(member for member in cluster.members if member is not leader)
+    client, healthy = Client(degraded), Client(leader)
     first, second = (healthy.do("Lease/LeaseGrant", TTL=1000).ID for _ in range(2))
     healthy.do("/v3electionpb.Election/Campaign", name="election", lease=first)
     healthy.do("/v3lockpb.Lock/Lock", name="lock", lease=first)
@@ -58,8 +58,8 @@ def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_clus
         stack.enter_context(client.open("/v3lockpb.Lock/Lock", {"name": "lock", "lease": second})),
     ]
     await_condition("the lock's queue", lambda: client.do("KV/Range", key="lock/", range_end="lock0").count == 2)
-    over_json = stack.enter_context(JsonClient(sick.endpoint)).watch("k")
-    socket = stack.enter_context(connect(sick.endpoint, TIMEOUT, None))
+    over_json = stack.enter_context(JsonClient(degraded.endpoint)).watch("k")
+    socket = stack.enter_context(connect(degraded.endpoint, TIMEOUT, None))
     create = json.dumps({"create_request": {"key": b64("k")}}).encode()
     socket.sendall(websocket.upgrade() + websocket.frame(websocket.FINAL | websocket.TEXT, create))
     frames = stack.enter_context(socket.makefile("rb"))
@@ -67,11 +67,11 @@ def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_clus
         pass
     assert b"created" in websocket.read_frame(frames)[1]
     since = f"--rev={healthy.do('KV/Range', key='k').header.revision}"
-    both = f"{sick.endpoint},{leader.endpoint}"
+    both = f"{degraded.endpoint},{leader.endpoint}"
     moving = stack.enter_context(Holder(cluster, "watch", "k", since, endpoints=both))
 
     for fault in "hang", "hanging-reads":
-        disks[sick].begin(fault)
+        disks[degraded].begin(fault)
     healthy.do("KV/Put", key="0", ignore_value=True)  # Applying this reads the disk.
     healthy.do("KV/Put", key="k", value="missed")
 
@@ -85,7 +85,7 @@ def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_clus
     assert ask_again(renewals, etcd.LeaseKeepAliveRequest(ID=second)).TTL == 1000
 
     for fault in "hang", "hanging-reads":
-        disks[sick].end(fault)
+        disks[degraded].end(fault)
     cluster.await_caught_up()
     recovered = opened(client, "Watch/Watch", WATCH)
     healthy.do("KV/Put", key="k", value="seen")
@@ -99,15 +99,15 @@ def test_a_watch_stays_if_no_other_member_would_serve_it_better(new_cluster, tro
     leader = cluster.leader()
     member = next(member for member in cluster.members if member is not leader)
     alone = trouble == "one member cannot sync"
-    sick, fault = ([member], "hang") if alone else (cluster.members, "hanging-values")
+    degraded, fault = ([member], "hang") if alone else (cluster.members, "hanging-values")
     with Client(member).open("Watch/Watch", WATCH) as watch:
         assert watch.read_answer().created
-        for each in sick:
+        for each in degraded:
             disks[each].begin(fault)
         with Client(leader).open("KV/Put", {"key": "0", "ignore_value": True}):
             await_condition("the member to be slow", lambda: is_slow(member))
             time.sleep(5)  # A stale watch would end within this time.
-            for each in sick:
+            for each in degraded:
                 disks[each].end(fault)
         Client(leader).do("KV/Put", key="k")
         assert watch.read_answer().events
@@ -119,12 +119,12 @@ def test_the_shutdown_guard_does_not_count_on_a_voter_whose_disk_hangs(new_clust
     disks = start_with_disk_faults(cluster)
     leader = cluster.leader()
     stopping, follower = (member for member in cluster.members if member is not leader)
-    sick = leader if role == "leader" else follower
-    disks[sick].begin("hang")  # The cluster is idle, so nothing shows it yet.
+    degraded = leader if role == "leader" else follower
+    disks[degraded].begin("hang")  # The cluster is idle, so nothing shows it yet.
     stopping.signal(signal.SIGTERM)
-    await_condition("a reason", lambda: stopping.check_no_exit() or f"disk of {sick.name}" in fetch(stopping, READY)[1])
+    await_condition("a reason", lambda: stopping.check_no_exit() or f"disk of {degraded.name}" in fetch(stopping, READY)[1])
     cluster.kvctl("put", "k", "v", endpoints=stopping.endpoint)
-    disks[sick].end("hang")
+    disks[degraded].end("hang")
     assert stopping.await_exit() == 0
     assert "restart lock acquired" in stopping.log()
 
@@ -133,14 +133,14 @@ def test_the_shutdown_guard_does_not_count_on_a_voter_that_cannot_apply(new_clus
     cluster = new_cluster(3, [GUARD])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
-    stopping, sick = (member for member in cluster.members if member is not leader)
-    disks[sick].begin("hanging-values")
+    stopping, degraded = (member for member in cluster.members if member is not leader)
+    disks[degraded].begin("hanging-values")
     Client(leader).do("KV/Put", key="0", ignore_value=True)
-    await_condition("the member to be slow", lambda: is_slow(sick))
+    await_condition("the member to be slow", lambda: is_slow(degraded))
     stopping.signal(signal.SIGTERM)
-    stopping.await_log(f"the disk of {sick.name}")
-    # The sick member itself may go, although it asks second.
-    sick.signal(signal.SIGTERM)
-    sick.await_log("restart lock acquired")
-    disks[sick].end("hanging-values")
-    assert sick.await_exit() == 0
+    stopping.await_log(f"the disk of {degraded.name}")
+    # The degraded member may go, although it asks second.
+    degraded.signal(signal.SIGTERM)
+    degraded.await_log("restart lock acquired")
+    disks[degraded].end("hanging-values")
+    assert degraded.await_exit() == 0

@@ -1,4 +1,14 @@
 cmake_minimum_required(VERSION 3.25)
+
+# Default to the compiler that the simulation tests. A client library or a conda environment keeps the usual default,
+# because the compiler has to suit the user's programs or the environment's libraries.
+if(NOT (CMAKE_CXX_COMPILER OR CMAKE_TOOLCHAIN_FILE OR DEFINED ENV{CXX} OR DEFINED ENV{CONDA_PREFIX} OR KVD_CLIENT_ONLY)
+   AND CMAKE_SOURCE_DIR STREQUAL CMAKE_CURRENT_SOURCE_DIR)
+  find_program(tested_compiler clang++-19 NO_CACHE)
+  if(tested_compiler)
+    set(CMAKE_CXX_COMPILER ${tested_compiler})
+  endif()
+endif()
 project(kvd VERSION 0.4.0 LANGUAGES CXX)
 
 # A project that includes this one gets only the client, and installs nothing of it. See docs/develop/clients.md#c-client.
@@ -21,6 +31,12 @@ endif()
 if(KVD_CLIENT_ONLY)
   add_subdirectory(client)
   return()
+endif()
+
+if(CMAKE_CXX_COMPILER_ID STREQUAL GNU AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 13)
+  message(FATAL_ERROR "g++ ${CMAKE_CXX_COMPILER_VERSION} miscompiles the server's coroutines. Install clang 19 (Debian's "
+    "package clang-19) and run cmake again with --fresh -DCMAKE_CXX_COMPILER=clang++-19, or use g++ 13 or later. "
+    "To build only the client library, which has no coroutines, pass -DKVD_CLIENT_ONLY=ON.")
 endif()
 
 set(CMAKE_CXX_STANDARD 20)
@@ -93,6 +109,11 @@ add_link_options(LINKER:-z,relro,-z,now)
 add_compile_options($<$<CONFIG:Release>:-ffile-prefix-map=${PROJECT_SOURCE_DIR}=.>)
 if(KVD_SIMULATION)
   add_compile_definitions(KVD_SIM=1)
+elseif(CMAKE_CXX_COMPILER_ID STREQUAL Clang)
+  # With -g1 alone, addr2line gives inlined functions the wrong names, and older versions can't read clang's DWARF 5.
+  add_compile_options(-fdebug-info-for-profiling -fdebug-default-version=4)
+  # Debian's g++ does this by default. Without it, the packages and images would need libraries that nothing calls.
+  add_link_options(LINKER:--as-needed)
 endif()
 
 # The settings for our own code. Headers are included by their path from the top: "base/entry.h".

@@ -17,7 +17,8 @@ COPY server server
 COPY client client
 # For --version: --build-arg KVD_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG KVD_COMMIT
-RUN cmake --preset release && cmake --build --preset release --target kvd kvctl && \
+RUN cmake --preset release -DCMAKE_CXX_COMPILER=clang++-19 && \
+    cmake --build --preset release --target kvd kvctl && \
     cmake --install build/release --component programs
 COPY packaging/image.py packaging/libraries.py packaging/
 RUN python3 packaging/image.py root /usr/local/bin /image && \

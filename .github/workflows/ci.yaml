@@ -44,7 +44,7 @@ jobs:
       # A release bundles this system's libraries, so they need their security updates.
       - run: apt-get update && apt-get upgrade -y -q && apt-get install -y -q --no-install-recommends bzip2 ca-certificates git
       - uses: actions/checkout@v4
-        with: {fetch-depth: 0}  # The lint looks for the changed files, and the upgrade test builds the previous release.
+        with: {fetch-depth: 0}  # The upgrade tests read earlier releases from the history.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}

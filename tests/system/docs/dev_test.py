@@ -1,4 +1,4 @@
-"""Checks which toolchain `./dev` chooses on other systems. Stand-ins play their package managers and CMake."""
+"""Checks what `./dev` and `.ci/run` choose to run. Stand-ins play the package managers, CMake and the test runners."""
 
 import shutil
 import subprocess
@@ -14,17 +14,21 @@ OLD_APT = {"apt-get": '[ "$1" != install ]', "dpkg-query": "false", "id": "echo 
 MICROMAMBA = {"micromamba": 'mkdir -p "$6/bin" && echo "#!/bin/sh" >"$6/bin/cmake" && chmod +x "$6/bin/cmake"'}
 
 
-def build(folder, stand_ins):
+def dev(folder, stand_ins, *arguments):
     path = folder / "bin"
     path.mkdir()
-    for name in "bash cat chmod cmp cp dirname env grep mkdir mktemp nproc rm sort tail".split():
+    for name in "bash cat chmod cmp cp dirname env grep ln mkdir mktemp nice nproc rm sort tail tee touch".split():
         (path / name).symlink_to(shutil.which(name))
     for name, script in ({"uname": "echo Linux", "ninja": "true"} | stand_ins).items():
         (path / name).write_text(f"#!/bin/sh\n{script}\n")
         (path / name).chmod(0o755)
-    for name in "dev", "environment.yml", "packaging":
+    for name in ".ci", "dev", "environment.yml", "packaging":
         (folder / name).symlink_to(ROOT / name)
-    return subprocess.run([folder / "dev", "build", "release"], env={"PATH": path}, capture_output=True, text=True)
+    return subprocess.run([folder / "dev", *arguments], env={"PATH": path}, capture_output=True, text=True)
+
+
+def build(folder, stand_ins):
+    return dev(folder, stand_ins, "build", "release")
 
 
 @pytest.mark.parametrize(
@@ -47,3 +51,41 @@ def test_without_a_toolchain_docker_is_offered(folder, stand_ins):
     assert done.returncode == 1
     assert DOCKER in done.stderr
     assert DOCKER in (ROOT / "README.md").read_text()
+
+
+@pytest.mark.parametrize("cached, fresh", [("/usr/bin/c++", True), ("clang++-19", False)])
+def test_debian_builds_the_release_with_clang(folder, cached, fresh):
+    (folder / "build/release").mkdir(parents=True)
+    (folder / "build/toolchain").write_text("apt\n")
+    (folder / "build/release/CMakeCache.txt").write_text(f"CMAKE_CXX_COMPILER:STRING={cached}\n")
+    done = build(folder, {"dpkg-query": "echo ok installed", "cmake": 'echo "$@" >options'})
+    assert done.returncode == 0, done.stderr
+    options = (folder / "options").read_text().split()
+    assert "-DCMAKE_CXX_COMPILER=clang++-19" in options
+    assert ("--fresh" in options) == fresh
+
+
+@pytest.mark.parametrize(
+    "arguments, runs",
+    [([], ["build/dev/bin core or sim"]), (["all"], ["build/dev/bin sim", "build/release/bin not sim and not long"])],
+    ids=["test", "test_all"],
+)
+def test_the_core_tests_run_once(folder, arguments, runs):
+    python = """case $2 in
+        venv) mkdir -p "$3/bin"; ln -s "$0" "$3/bin/pip" ;;
+        pytest) echo "$KVD_BIN $6" >>runs ;;
+    esac"""
+    done = dev(folder, {"cmake": "true", "ctest": "true", "python3": python}, "test", *arguments)
+    assert done.returncode == 0, done.stderr
+    assert (folder / "runs").read_text().splitlines() == runs
+
+
+@pytest.mark.parametrize("failing", ["nothing", "lint --quick", "lint", "test all"])
+def test_ci_fails_if_any_step_does(folder, failing):
+    (folder / "build").mkdir()
+    (folder / ".ci").mkdir()
+    (folder / ".ci/run").symlink_to(ROOT / ".ci/run")
+    (folder / "dev").write_text(f'#!/bin/sh\n[ "$*" != "{failing}" ] || {{ echo "$* failed"; exit 1; }}\n')
+    (folder / "dev").chmod(0o755)
+    done = subprocess.run([folder / ".ci/run"], capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == ((0, "") if failing == "nothing" else (1, f"{failing} failed\n"))

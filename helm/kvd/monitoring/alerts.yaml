@@ -303,7 +303,7 @@ groups:
 
       - alert: KvdDiskDamaged
         expr: |
-          kvd_disk_corrupt{job="kvd"} == 1 or kvd_disk_damaged{job="kvd"} == 1
+          kvd_disk_corrupt{job="kvd"} == 1
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -206,7 +206,6 @@ CASES = [
     ("hours left", OK | series(DAYS, 0.5, 'port="peer"'), "CertificateExpiresSoon CertificateExpiresToday", ""),
     ("one audit line is lost", OK | series("kvd_audit_lines_lost_total", "0x5 1x75"), "AuditLinesLost", ""),
     ("audit lines were lost long ago", OK | series("kvd_audit_lines_lost_total", 7), "", "AuditLinesLost"),
-    ("corruption on a member that runs 0.3.0", OK | series("kvd_disk_damaged", 1), "DiskDamaged", ""),
     ("damage stays", OK | series("kvd_disk_corrupt", 1), "DiskDamaged", ""),
     (
         "damage is repaired",

@@ -190,7 +190,7 @@ def all_queries_return_data(groups, prometheus):
     ours = dashboard_queries(DASHBOARD)
     theirs = dashboard_queries(ETCD_DASHBOARD) if ETCD_DASHBOARD else []
     assert len(ours) > 30
-    in_alerts = metrics_in(queries_of(groups)) - {"kvd_disk_damaged"}  # Only 0.3.0 serves it, during an upgrade.
+    in_alerts = metrics_in(queries_of(groups))
     for query in (*ours, *theirs, *in_alerts, *CHANGED_BY_FAULTS):
         prometheus.await_data(query)
     theirs += queries_of(groups_of(ETCD_RULES)) if ETCD_RULES else []

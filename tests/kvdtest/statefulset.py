@@ -189,6 +189,7 @@ class Pod(Member):
                 f"--listen-{what}-urls=http://{self.address}:{port}"
                 for what, port in (("client", 2379), ("peer", 2380), ("metrics", 2381))
             ),
+            "--membership-timeout=1s",
             "--shutdown-guard-max-wait=60s",
             "--termination-grace-period=100s",
             *(["--peer-secret-name=kvd-peer"] if self.cluster.secret else []),
@@ -257,8 +258,7 @@ class Pods(Cluster):
         environment = [f"{name}={value}" for name, value in self.environment(pod).items()]
         pod.exists = True
         pinned = ("taskset", "-c", ",".join(map(str, self.cores))) if self.cores else ()
-        # Not a flag, because 0.3.0 would reject that, but only warns about an unknown variable.
-        pod.start(prefix=(*pinned, "env", "KVD_MEMBERSHIP_TIMEOUT=1s", *environment))
+        pod.start(prefix=(*pinned, "env", *environment))
 
     def tend(self):
         """Starts all wanted pods that do not run, as the StatefulSet controller does."""

@@ -6,7 +6,7 @@
 {{- end -}}
 
 {{/*
-The revision jump that the user has chosen, if any. 1000000000 doesn't count: it was the default of earlier charts, so
+The revision jump that the user has chosen, if any. 1000000000 doesn't count: it was the default of chart 0.4.0, so
 `helm upgrade --reuse-values` keeps passing it, and a fixed jump makes two restores hand out the same revisions.
 */}}
 {{- define "kvd.bumpRevision" -}}

@@ -28,7 +28,7 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
   {{- /* Chart 0.3.0 recorded namespaceOverride in this Secret. Without the value, Helm would delete that cluster. */ -}}
   {{- $record := printf "%s-%s-namespace" .Release.Name .Chart.Name | lower | replace "_" "-" -}}
   {{- with dig "data" "namespace" "" (lookup "v1" "Secret" .Release.Namespace $record) | b64dec -}}
-    {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in docs/operate/upgrade.md#a-release-with-namespaceoverride" .) -}}
+    {{- fail (printf "this release runs in the namespace %s through namespaceOverride, which was removed, so upgrading it would replace the cluster with an empty one. Nothing was changed. Move the release to that namespace as described in CHANGELOG.md#a-release-with-namespaceoverride" .) -}}
   {{- end -}}
 {{- end -}}
 {{- range append $podSpecs (dig "spec" "template" dict $installed | include "kvd.specWithSettings" | fromJson) | compact -}}
@@ -105,30 +105,34 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 {{- if eq $v.persistence.enabled (contains `{"emptyDir":{},"name":"data"}` $pod) -}}
   {{- fail "persistence.enabled cannot change in a running release. Nothing was changed. Save a snapshot, and restore it into a new release" -}}
 {{- end -}}
-{{- if and (contains `"KVD_INITIAL_CLUSTER_TOKEN"` $pod) (not (hasKey $v.config "initial-cluster-token")) -}}
-  {{- fail "the pods read their cluster token from a Secret, and new members couldn't join with a different one. Nothing was changed. Copy the token, which isn't confidential, to config.initial-cluster-token" -}}
-{{- end -}}
 {{- end -}}
 
 {{/*
-Helm deletes the objects that the new values no longer ask for, while pods of the old revision may still need them to
-restart. Such an upgrade has to keep them in extraObjects. Arguments: root, pod specs.
+If the ServiceAccount changes, Helm deletes the old one and its permissions, while pods of the old revision still need
+both to restart. Such an upgrade has to keep them in extraObjects. Arguments: root, pod specs.
 */}}
 {{- define "kvd.validateOldPodsCanRestart" -}}
 {{- $root := first . -}}
 {{- $name := include "kvd.fullname" $root -}}
 {{- $account := include "kvd.serviceAccount" $root -}}
+{{- $oldAccounts := list -}}
+{{- range last . }}{{ $oldAccounts = append $oldAccounts .serviceAccountName }}{{ end -}}
+
 {{- $needed := list -}}
-{{- range last . -}}
-  {{- if contains (printf `"name":"%s-topology"` $name) (toJson .volumes) -}}
-    {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "ConfigMap" "metadata" (dict "name" (print $name "-topology")) "data" (dict "replicas" (toString $root.Values.replicaCount))) -}}
+{{- range $old := uniq $oldAccounts -}}
+  {{- if not (and (eq $old $account) $root.Values.serviceAccount.create) -}}
+    {{- $object := lookup "v1" "ServiceAccount" $root.Release.Namespace $old -}}
+    {{- $annotations := dig "metadata" "annotations" dict $object -}}
+    {{- if and (hasKey $annotations "meta.helm.sh/release-name") (not (hasKey $annotations "helm.sh/resource-policy")) (include "kvd.hasSelectorLabels" (list $root $object)) -}}
+      {{- $metadata := dict "name" $old "labels" (include "kvd.selector" $root | fromYaml) -}}
+      {{- with omit $annotations "meta.helm.sh/release-name" "meta.helm.sh/release-namespace" }}{{ $_ := set $metadata "annotations" . }}{{ end -}}
+      {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "ServiceAccount" "metadata" $metadata) -}}
+    {{- end -}}
   {{- end -}}
-  {{- if contains (printf `"secretKeyRef":{"key":"token","name":"%s-bootstrap"}` $name) (toJson .containers) -}}
-    {{- $token := get (include "kvd.flags" $root | fromYaml) "initial-cluster-token" | toString -}}
-    {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "Secret" "metadata" (dict "name" (print $name "-bootstrap")) "stringData" (dict "token" $token)) -}}
-  {{- end -}}
-  {{- if not (and (eq .serviceAccountName $account) $root.Values.serviceAccount.create) -}}
-    {{- $needed = append $needed (dict "apiVersion" "v1" "kind" "ServiceAccount" "metadata" (dict "name" .serviceAccountName)) -}}
+  {{- if and (ne $old $account) $root.Values.rbac.create -}}
+    {{- $role := dict "apiGroup" "rbac.authorization.k8s.io" "kind" "Role" "name" $name -}}
+    {{- $subject := dict "kind" "ServiceAccount" "name" $old "namespace" $root.Release.Namespace -}}
+    {{- $needed = append $needed (dict "apiVersion" "rbac.authorization.k8s.io/v1" "kind" "RoleBinding" "metadata" (dict "name" (printf "%s-previous-%s" $name $old)) "roleRef" $role "subjects" (list $subject)) -}}
   {{- end -}}
 {{- end -}}
 
@@ -136,26 +140,8 @@ restart. Such an upgrade has to keep them in extraObjects. Arguments: root, pod 
 {{- range include "kvd.extraObjects" $root | splitList "\n---" -}}
   {{- $kept = append $kept (print (get (fromYaml .) "kind") "/" (dig "metadata" "name" "" (fromYaml .))) -}}
 {{- end -}}
-{{- $missing := list -}}
-{{- range $needs := uniq $needed -}}
-  {{- $object := lookup .apiVersion .kind $root.Release.Namespace .metadata.name -}}
-  {{- $annotations := dig "metadata" "annotations" dict $object -}}
-  {{- if and (hasKey $annotations "meta.helm.sh/release-name") (not (hasKey $annotations "helm.sh/resource-policy")) (include "kvd.hasSelectorLabels" (list $root $object)) -}}
-    {{- $_ := set .metadata "labels" (include "kvd.selector" $root | fromYaml) -}}
-    {{- with omit $annotations "meta.helm.sh/release-name" "meta.helm.sh/release-namespace" }}{{ $_ := set $needs.metadata "annotations" . }}{{ end -}}
-    {{- $missing = append $missing . -}}
-  {{- end -}}
-{{- end -}}
-{{- range last . -}}
-  {{- if and (ne .serviceAccountName $account) $root.Values.rbac.create (contains `"name":"apiserver"` (toJson .volumes)) -}}
-    {{- $role := dict "apiGroup" "rbac.authorization.k8s.io" "kind" "Role" "name" $name -}}
-    {{- $subject := dict "kind" "ServiceAccount" "name" .serviceAccountName "namespace" $root.Release.Namespace -}}
-    {{- $missing = append $missing (dict "apiVersion" "rbac.authorization.k8s.io/v1" "kind" "RoleBinding" "metadata" (dict "name" (printf "%s-previous-%s" $name .serviceAccountName)) "roleRef" $role "subjects" (list $subject)) -}}
-  {{- end -}}
-{{- end -}}
-
 {{- $advice := "" -}}
-{{- range uniq $missing -}}
+{{- range $needed -}}
   {{- if not (has (print .kind "/" .metadata.name) $kept) }}{{ $advice = printf "%s\n  - %s" $advice (toJson .) }}{{ end -}}
 {{- end -}}
 {{- with $advice -}}

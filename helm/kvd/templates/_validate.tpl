@@ -1,6 +1,10 @@
 {{/* Checks that the schema cannot express. Each error says what to change. */}}
 {{- define "kvd.validate" -}}
 {{- $v := .Values -}}
+{{- /* A schema error would invite deleting this value, and the check in _upgrade.tpl cannot stop that under Argo CD. */ -}}
+{{- if and $v.namespaceOverride (ne (toString $v.namespaceOverride) .Release.Namespace) -}}
+{{- fail (printf "namespaceOverride=%v is not supported. For a new cluster, install the chart with --namespace=%[1]v. For an existing one, don't just delete the value, which would replace the cluster with an empty one; move the release as described in CHANGELOG.md#a-release-with-namespaceoverride" $v.namespaceOverride) -}}
+{{- end -}}
 {{- $name := include "kvd.fullname" . -}}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) -}}
 {{- fail (printf "%s is not a valid name for a Service: it must start with a letter and contain only a-z, 0-9 and -; set fullnameOverride" $name) -}}
@@ -121,11 +125,10 @@
 {{- end -}}
 {{- $owned := include "kvd.ownedSettings" . | fromYaml -}}
 {{- $free := include "kvd.freeSettings" . | fromYamlArray -}}
-{{- $removed := include "kvd.removedValues" . | fromYaml -}}
 {{- range $key, $_ := $v.config -}}
 {{- if hasKey $owned $key -}}
 {{- fail (printf "config.%s: %s" $key (ternary "this flag is managed by the chart; remove it" (printf "set %s instead" (get $owned $key)) (eq (get $owned $key) ""))) -}}
-{{- else if not (or (has $key $free) (hasKey $removed (print "config." $key))) -}}
+{{- else if not (has $key $free) -}}
 {{- fail (printf "config.%s: unknown kvd flag; valid flags are: %s" $key (join ", " $free)) -}}
 {{- end -}}
 {{- end -}}

@@ -1,4 +1,3 @@
-{{- include "kvd.validateRemoved" . -}}
 {{- include "kvd.validate" . -}}
 {{- $_ := include "kvd.validateUpgrade" . -}}
 apiVersion: apps/v1

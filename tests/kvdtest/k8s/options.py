@@ -6,7 +6,7 @@ def pytest_addoption(parser):
     add("--image", help="REPOSITORY:TAG of kvd on every node; without it, no test touches a cluster")
     add("--hand-image", default="busybox", help="an image with a shell on every node (default: busybox)")
     add("--other-helm", help="a helm of another major version")
-    add("--baseline-chart", help="the folder or archive of the chart of the previous release")
+    add("--baseline-chart", help="the folder helm/kvd in a checkout of the previous release")
     add("--baseline-image", help="REPOSITORY:TAG of that release on every node")
     add("--registry", help="a registry to which docker can push, and from which the nodes can pull")
     add("--chaos", help="the folder of the program `node`, which causes faults of machines")

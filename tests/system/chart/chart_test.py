@@ -363,7 +363,7 @@ def test_a_restore_has_a_fixed_revision_jump_only_if_the_user_chose_one():
         return settings_of(render(values)).get("restore-bump-revision")
 
     assert jump() is None
-    assert jump(bumpRevision=10**9) is None  # --reuse-values passes this default of earlier charts.
+    assert jump(bumpRevision=10**9) is None  # --reuse-values passes this default of chart 0.4.0.
     assert jump(bumpRevision=0) == 0
 
 
@@ -573,85 +573,21 @@ def test_every_value_is_used():
         assert any(".".join(p) in used for p in parents), ".".join(path)
 
 
-# The removed values, each with its default in 0.3.0, another setting, and either the flag that must get that
-# setting or a key fact of the advice.
-REMOVED = {
-    "allowEvenReplicas": (False, True, "warning"),
-    "bootstrap.maxFounders": (3, 5, "3 members"),
-    "bootstrap.onTotalLoss": ("", "halt", "--bootstrap-on-total-loss"),
-    "bootstrap.token": ("", "it's mine", "--initial-cluster-token"),
-    "bootstrap.tokenSecret.key": ("token", "other", "config.initial-cluster-token"),
-    "bootstrap.tokenSecret.name": ("", "mine", "config.initial-cluster-token"),
-    "busyPoll": (False, True, "--busy-poll"),
-    "clientHeadlessService.enabled": (True, False, "always created"),
-    "compaction.mode": ("periodic", "revision", "--auto-compaction-mode"),
-    "compaction.retention": ("1h", 0, "--auto-compaction-retention"),
-    "config.lease-reads": (False, True, "ReadIndex"),
-    "leaderPriorities": ([], [2, 1], "config.leader-priority"),
-    "logLevel": ("info", "debug", "--log-level"),
-    "membership.desiredReplicas.pollInterval": ("10s", "2s", "config.membership-timeout"),
-    "membership.desiredReplicas.source": ("apiserver", "file", "API server"),
-    "membership.maxCatchingUp": (2, 1, "2 new members"),
-    "membership.maxVoters": (7, 5, "--max-voters"),
-    "membership.replaceAfterInactive": ("10s", "1m", "--membership-timeout"),
-    "membership.stabilityWindow": ("30s", "5s", "config.membership-timeout"),
-    "membership.standbyLearners": (False, True, "--standby-learners"),
-    "membership.unreachableBeforeRemove": ("30s", "1h", "config.membership-timeout"),
-    "pdb.unhealthyPodEvictionPolicy": ("IfHealthyBudget", "AlwaysAllow", "voting"),
-    "raft.electionTimeout": (1000, 2500, "--election-timeout"),
-    "raft.heartbeatInterval": (100, 50, "--heartbeat-interval"),
-    "shutdown.delay": ("5s", "0s", "--shutdown-delay"),
-    "shutdown.drainTimeout": ("15s", "1m", "--shutdown-drain-timeout"),
-    "shutdown.leaveTimeout": ("45s", "1m", "45s"),
-    "shutdown.quorumGuardMaxWait": ("120s", "600s", "--shutdown-guard-max-wait"),
-    "spread.hostKey": ("kubernetes.io/hostname", "rack", "topologySpreadConstraints"),
-    "storage.memoryLimitFraction": (0.5, 0.25, "config.memory-bytes"),
-    "storage.quotaBackendBytes": ("", 2**32, "--quota-backend-bytes"),
-    "terminationGracePeriodSeconds": (180, 660, "computes"),
-}
+def test_the_schema_has_no_settings_that_the_values_lack():
+    schema = json.loads((CHART / "values.schema.json").read_text())
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    # `enabled` is a parent chart's condition.
+    assert set(schema["properties"]) - set(values) == {"enabled", "namespaceOverride"}
 
 
-def nested(values_by_path):
-    values = {}
-    for path, value in values_by_path.items():
-        *parents, last = path.split(".")
-        group = values
-        for parent in parents:
-            group = group.setdefault(parent, {})
-        group[last] = value
-    return values
-
-
-def test_removed_values_are_accepted_at_their_old_defaults():
-    """`helm upgrade --reuse-values` passes all defaults of the installed chart."""
-    defaults = {path: default for path, (default, _, _) in REMOVED.items()}
-    assert "lease-reads" in settings_of(render(nested(defaults)))
-    del defaults["config.lease-reads"]
-    for namespace in "", "default":
-        assert render(nested(defaults | {"namespaceOverride": namespace})) == render()
-
-
-def follow_the_advice(values, **chart):
-    """Returns the error for these values, and what is rendered with the options that it prints."""
-    with pytest.raises(Refused) as refused:
-        template(values, **chart)
-    options = shlex.split(re.search(r"--set-json .*", str(refused.value))[0])
-    return str(refused.value), render(values, extra=options, **chart)
-
-
-def test_other_settings_of_removed_values_are_rejected_at_once_with_advice_that_works():
-    error, objects = follow_the_advice(nested({path: other for path, (_, other, _) in REMOVED.items()}))
-    settings = settings_of(objects) | runtime_settings_of(objects)
-    for path, (_, other, fact) in REMOVED.items():
-        assert fact.removeprefix("--") in re.search(rf"(?m)^  {path}=.*", error)[0]
-        if fact.startswith("--"):
-            assert settings[fact.removeprefix("--")] == other, path
-    assert settings["leader-priority"] == "kvd-0=2,kvd-1=1"
-
-
-def test_the_advice_keeps_a_flag_that_config_already_sets_and_drops_reinitialize():
-    values = {"logLevel": "debug", "config": {"log-level": "warn"}, "bootstrap": {"onTotalLoss": "reinitialize"}}
-    assert follow_the_advice(values)[1] == render({"config": {"log-level": "warn"}})
+def test_a_namespace_override_is_rejected_with_the_way_to_keep_the_cluster():
+    with pytest.raises(Refused, match="namespaceOverride=other.*--namespace=other.*don't just delete") as refused:
+        template({"namespaceOverride": "other"})
+    page, anchor = re.search(r"(\S+\.md)#(\S+)", str(refused.value)).groups()
+    heading = "A release with namespaceOverride"
+    assert anchor == heading.lower().replace(" ", "-") and "--take-ownership" in blocks(page, heading)[0]
+    # Argo CD users keep their cluster by changing the release's namespace.
+    assert render({"namespaceOverride": "other"}, namespace="other") == render(namespace="other")
 
 
 def test_every_setting_is_a_flag_of_kvd():
@@ -663,8 +599,24 @@ def test_every_setting_is_a_flag_of_kvd():
 
 
 def test_every_flag_of_kvd_can_be_set_in_one_place():
-    examples = {fact[2:]: other for _, other, fact in REMOVED.values() if fact.startswith("--")}
-    examples |= {"auto-compaction-mode": "periodic", "leader-priority": "kvd-0=2", "memory-bytes": 2**30}
+    examples = {
+        "auto-compaction-mode": "periodic",
+        "auto-compaction-retention": 0,
+        "bootstrap-on-total-loss": "halt",
+        "busy-poll": True,
+        "election-timeout": 2500,
+        "heartbeat-interval": 50,
+        "initial-cluster-token": "it's mine",
+        "leader-priority": "kvd-0=2",
+        "log-level": "debug",
+        "max-voters": 5,
+        "memory-bytes": 2**30,
+        "quota-backend-bytes": 2**32,
+        "shutdown-delay": "0s",
+        "shutdown-drain-timeout": "1m",
+        "shutdown-guard-max-wait": "600s",
+        "standby-learners": True,
+    }
     defaults = settings_of(render())
     for flag in sorted(flags_of_kvd()):
         value = examples.get(flag, 2048 if flag.endswith("-bytes") else "1s")
@@ -815,8 +767,6 @@ def test_it_works_as_a_subchart():
         objects = render(values, chart=parent)
         image = pod_of(objects)["spec"]["containers"][0]["image"]
         assert image.startswith("r.example/kvd:"), image
-        _, objects = follow_the_advice({"kvd": {"logLevel": "debug"}}, chart=parent)
-        assert runtime_settings_of(objects)["log-level"] == "debug"
         values["kvd"]["enabled"] = False
         assert render(values, chart=parent) == {}
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 
 import pytest
 
@@ -16,24 +17,27 @@ pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl", "h
 
 @pytest.fixture
 def apply(release, folder):
-    """Applies k8s/base with the namespace and the image of this test."""
-    name, tag = release.options.image.rsplit(":", 1)
-    overlay = {
-        "resources": [os.path.relpath(ROOT / "k8s/base", folder.resolve())],
-        "namespace": release.namespace,
-        "images": [{"name": "kvd", "newName": name, "newTag": tag}],
-    }
-    (folder / "kustomization.yaml").write_text(json.dumps(overlay))
+    """Applies k8s/base in the namespace of this test, by default from this checkout and with the image under test."""
+
+    def run(checkout=ROOT, image=release.options.image, check=True):
+        name, tag = image.rsplit(":", 1)
+        overlay = {
+            "resources": [os.path.relpath(checkout / "k8s/base", folder.resolve())],
+            "namespace": release.namespace,
+            "images": [{"name": "kvd", "newName": name, "newTag": tag}],
+        }
+        (folder / "kustomization.yaml").write_text(json.dumps(overlay))
+        return sh("kubectl", "apply", "-k", folder, check=check)
+
     release.k("label", "namespace", release.namespace, "pod-security.kubernetes.io/enforce=restricted")
-    yield lambda check=True: sh("kubectl", "apply", "-k", folder, check=check)
+    yield run
     if not release.options.keep:
         release.k("delete", "statefulset", "kvd", check=False)  # Otherwise the pods wait for each other.
 
 
-def apply_chart(release, chart, image, *files):
-    """The manifests of 0.3.0 were renderings of its chart."""
-    values = {"image": image_values(image), "resources": VALUES["resources"]}
-    text = template(values, files, chart, namespace=release.namespace, extra=["--skip-tests"])
+def apply_chart(release, file):
+    values = {"image": image_values(release.options.image), "resources": VALUES["resources"]}
+    text = template(values, [CHART / file], namespace=release.namespace, extra=["--skip-tests"])
     sh("kubectl", "apply", "-f", "-", stdin=text)
 
 
@@ -53,7 +57,7 @@ def test_manifests_install_and_scale(apply, monkeypatch, release, report):
 
 
 def test_manifests_upgrade(apply, baseline, options, release, report):
-    apply_chart(release, baseline["chart"], options.baseline_image)
+    apply(pathlib.Path(baseline["chart"]).resolve().parents[1], options.baseline_image)
     release.ready(3)
     cluster, ids, keys = release.cluster_id(), release.ids(), read_secret(release, "kvd-peer")
     with release.load() as load:
@@ -81,10 +85,10 @@ def policies_of(release, pod):
 
 
 @pytest.mark.parametrize("variant, count", [("dev", 1), ("production", 3)])
-def test_manifests_on_top_of(apply, baseline, options, release, report, variant, count):
+def test_manifests_on_top_of(apply, release, report, variant, count):
+    """Applying k8s/base to the chart's objects by mistake must leave the pods as they are."""
     create_tls_secret(release)
-    file = f"values-{variant}.yaml"
-    apply_chart(release, baseline["chart"], options.baseline_image, os.path.join(baseline["chart"], file))
+    apply_chart(release, f"values-{variant}.yaml")
     release.ready(count)
     put_in(release, "kvd-0", "old")
 
@@ -99,7 +103,7 @@ def test_manifests_on_top_of(apply, baseline, options, release, report, variant,
     release.k("delete", "pod", "kvd-0")
     release.ready(count)
 
-    apply_chart(release, CHART, options.image, CHART / file)  # The advice of docs/operate/upgrade.md.
+    apply_chart(release, f"values-{variant}.yaml")
     release.await_updated(count)
     put_in(release, "kvd-0", "new")
     if variant == "production":

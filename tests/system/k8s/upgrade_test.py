@@ -53,8 +53,8 @@ def test_upgrade_with_a_rollback(baseline, monkeypatch, options, release, report
     old, new = options.baseline_image, options.image
     url, ca = stack.enter_context(s3_server())
     values = backup_values(release, url, ca) | {"replicaCount": 5, "auth": {"enabled": True}}
-    release.install(**baseline, **values, membership={"maxVoters": 3, "standbyLearners": True})
-    values["config"] = {"max-voters": 3, "standby-learners": True}  # The new chart has no `membership`.
+    values["config"] = {"max-voters": 3, "standby-learners": True}
+    release.install(**baseline, **values)
     monkeypatch.setenv("KVCTL_USER", f"root:{read_secret(release, 'kvd-root')['password']}")
     await_kvctl(release, "kvd-0", "user", "add", "tenant:secret", "--prefix=tenant/")
     in_pod(release, "kvd-0", "quota", "set", "tenant/", "--keys=1")

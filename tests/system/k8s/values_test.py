@@ -4,6 +4,7 @@ import json
 import re
 import secrets
 import shlex
+import shutil
 import textwrap
 from concurrent.futures import ThreadPoolExecutor
 
@@ -127,29 +128,6 @@ def test_a_change_of(group, release, monkeypatch, report):
     report(load.report())
 
 
-def test_old_pods_survive_the_removal_of_their_values(baseline, release, monkeypatch, report):
-    release.install(**baseline, bootstrap={"token": "mine"}, membership={"desiredReplicas": {"source": "file"}})
-    log_the_load_in(release, monkeypatch)
-    cluster = release.cluster_id()
-    flags = [f"--set-json=image={json.dumps(json.loads(release.values({}))['image'])}"]
-    without_token = ["--set=bootstrap.token=,membership.desiredReplicas.source=apiserver"]
-    flags += shlex.split(re.search("--set-json .*", upgrade(release, *flags, check=False).stderr)[0])
-    assert "Copy the token" in upgrade(release, *without_token, check=False).stderr
-    flags.append(objects_to_keep(release, *flags))
-    with release.load(PAUSE) as load:
-        restart_old_pods_midway(release, load, *flags, f"--set={CHANGES['backup'][1]}")
-        assert_installed_as_rendered(release)
-        assert "could not restart" in upgrade(release, "--set-json=extraObjects=[]", check=False).stderr
-        roll_back(release)
-        upgrade(release, *flags)
-        release.await_updated()
-        upgrade(release, "--set-json=extraObjects=[]")
-        assert_installed_as_rendered(release)
-        settle(load, 3)
-    judge(release, load, cluster, 3)
-    report(load.report())
-
-
 def test_old_pods_survive_a_new_service_account(options, release, monkeypatch, report):
     release.helm = options.other_helm or release.helm
     # With authentication, a new pod needs the API server to get the root password.
@@ -204,13 +182,24 @@ def test_a_new_alias_does_not_replace_the_cluster(release, folder, report):
     report()
 
 
-def test_a_release_moves_to_the_namespace_of_its_pods(baseline, options, release, report):
+def chart_with_namespace_override(folder):
+    """A copy of the chart that installs into namespaceOverride and records that in a Secret, as 0.3.0 did."""
+    chart = shutil.copytree(CHART, folder / "kvd")
+    for file in (chart / "templates").rglob("*.*"):
+        file.write_text(file.read_text().replace(".Release.Namespace", ".Values.namespaceOverride"))
+    record = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "kvd-kvd-namespace"}}
+    record["stringData"] = {"namespace": "{{ .Values.namespaceOverride }}"}
+    (chart / "templates/record.yaml").write_text(yaml.dump(record))
+    return chart
+
+
+def test_a_release_moves_to_the_namespace_of_its_pods(folder, options, release, report):
     with Release(options, "kvd-ops") as ops:
-        ops.install(**baseline, namespaceOverride=release.namespace)
+        ops.install(chart=chart_with_namespace_override(folder), namespaceOverride=release.namespace)
         cluster = release.cluster_id()
-        for flags in (), ("--set=namespaceOverride=",):
-            assert "operate/upgrade.md#a-release-with-namespaceoverride" in upgrade(ops, *flags, check=False).stderr
-        (commands,) = blocks("docs/operate/upgrade.md", "A release with namespaceOverride")
+        for flags in (), ("--set=namespaceOverride=",), ("--set=namespaceOverride=null",):
+            assert "CHANGELOG.md#a-release-with-namespaceoverride" in upgrade(ops, *flags, check=False).stderr
+        (commands,) = blocks("CHANGELOG.md", "A release with namespaceOverride")
         release.values_file = json.loads(release.values({}))
         with release.load(PAUSE) as load:
             release.shell(commands.replace("-n ops", f"-n {ops.namespace}"))

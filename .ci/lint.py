@@ -18,6 +18,7 @@ from pathlib import Path
 
 EXEMPT = Path(".ci/lint-exempt.txt")
 BUILD = Path("build/lint-all")
+INCLUDE_FOLDERS = (Path(), Path("client/include"))
 TOOLS = Path(__file__).resolve().parent.parent / "build/tools/bin"
 LANGUAGES = {".h": "c++", ".cc": "c++", ".c": "c", ".py": "python", ".pyi": "python", ".go": "go", ".sh": "shell"}
 
@@ -93,7 +94,7 @@ def go(files: Sequence[Path], exempt: set[Path]) -> Reports:
 @functools.cache
 def direct_includes(path: Path) -> list[Path]:
     names = re.findall(r'^\s*#\s*include\s*["<](.+?)[">]', path.read_text(), re.M)
-    candidates = (folder / name for name in names for folder in (path.parent, Path(), Path("client/include")))
+    candidates = (folder / name for name in names for folder in (path.parent, *INCLUDE_FOLDERS))
     return [Path(os.path.relpath(candidate.resolve())) for candidate in candidates if candidate.is_file()]
 
 
@@ -119,7 +120,7 @@ def tidy_units(files: Iterable[Path], everything: bool) -> list[Path]:
     chosen = set(contents) if everything else set()
     for path in sorted(files, key=lambda path: path.suffix == ".h"):
         if not any(path in contents[unit] for unit in chosen):
-            # A file that no module contains is checked by itself, with the compiler options of a neighbor.
+            # A file that no module contains is checked by itself, with the compile command of a similar file.
             containing = (unit for unit in contents if path in contents[unit])
             smallest = min(containing, key=lambda unit: len(contents[unit]), default=path)
             contents.setdefault(smallest, files_in(smallest))
@@ -132,10 +133,14 @@ def clang_tidy(units: Sequence[Path]) -> Reports:
     program = "clang-tidy-22" if shutil.which("clang-tidy-22") else "clang-tidy-19"
     print(f"running {program} on {len(units)} translation units", flush=True)
 
+    # The build reports the compiler's warnings. The paths are for files that borrow another file's compile command.
+    flags = ["-w", *(f"-I{folder.resolve()}" for folder in INCLUDE_FOLDERS)]
+    flags += [f"-isystem{(BUILD / folder).resolve()}" for folder in ("gen", "gen/proto")]
+
     def check(unit: Path) -> list[str]:
-        # The build reports the compiler's warnings. C files are in no target, so they have no compile command.
+        # C files are in no target, so they have no compile command.
         options = ["--"] if unit.suffix == ".c" else ["-p", str(BUILD), "--checks=-bugprone-suspicious-include"]
-        return list(run(program, "--quiet", "--extra-arg=-w", unit, *options))
+        return list(run(program, "--quiet", *(f"--extra-arg={flag}" for flag in flags), unit, *options))
 
     with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
         for reports in pool.map(check, units):

@@ -10,8 +10,6 @@ inline constexpr Method<kvd::v1::NodeStatusRequest, kvd::v1::NodeStatusResponse>
     "/kvd.v1.Admin/NodeStatus", Kind::kRead};
 inline constexpr Method<kvd::v1::RecoveryFactsRequest, kvd::v1::RecoveryFactsResponse>
     kRecoveryFacts{"/kvd.v1.Admin/RecoveryFacts", Kind::kRead};
-inline constexpr Method<kvd::v1::RecoverPlanRequest, kvd::v1::RecoverPlanResponse> kRecoverPlan{
-    "/kvd.v1.Admin/RecoverPlan", Kind::kRead};
 inline constexpr Method<kvd::v1::ForgetClusterRequest, kvd::v1::ForgetClusterResponse>
     kForgetCluster{"/kvd.v1.Admin/ForgetCluster", Kind::kWrite};
 inline constexpr Method<kvd::v1::DebugInfoRequest, kvd::v1::DebugInfoResponse> kDebugInfo{

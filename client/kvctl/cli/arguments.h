@@ -95,10 +95,8 @@ struct Command {
   // Names of this command in other tools. If the user types one, the error suggests `name`.
   std::vector<std::string_view> suggested_for = {};
   bool hidden = false;  // If true, help pages, completion and suggestions leave the command out.
-  // If set, the command no longer exists, and using it fails with this text as a hint.
-  std::string_view removed = {};
-  // Flags that no longer exist, such as "--old", each with a hint for the error message.
-  std::vector<std::pair<std::string_view, std::string_view>> removed_flags = {};
+  // Set for a command of etcdctl that kvctl lacks. Using it fails with this text as a hint.
+  std::string_view unsupported = {};
 };
 
 // Where a flag's value came from. Later enumerators take precedence. kEnvironment covers both

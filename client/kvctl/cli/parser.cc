@@ -187,9 +187,6 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
         "with a dash",
         word[1], word);
   }
-  for (const auto& [name, advice] : arguments.command->removed_flags) {
-    if (name == flag) return InvalidArgument("the flag {} was removed: {}", flag, advice);
-  }
   // The command does have this flag, so the user must have put it before the command's name.
   if (FindFlag(arguments.flags, flag)) {
     return InvalidArgument("unknown flag: {}; put it after `{}`", flag, FullName(arguments));
@@ -255,8 +252,8 @@ class Parser {
   const std::optional<Flag>& awaited() const { return awaited_; }
 
   absl::Status Check() const {
-    if (const std::string_view advice = arguments_.command->removed; !advice.empty()) {
-      return InvalidArgument("the command \"{}\" was removed: {}", arguments_.path, advice);
+    if (const std::string_view advice = arguments_.command->unsupported; !advice.empty()) {
+      return InvalidArgument("the command \"{}\" is not supported: {}", arguments_.path, advice);
     }
     // Report an unknown flag first, because its value may have been taken for a command.
     if (!unknown_flags_.empty()) return UnknownFlag(arguments_, global_, unknown_flags_[0]);

@@ -51,7 +51,7 @@ Outcome ExportReadable(const Session& session, const pb::RangeRequest& rest, int
   while (!request.key().empty() && saved < limit) {
     const auto page = session.Call(kSalvage, request);
     if (absl::IsUnimplemented(page.status)) {
-      return Fail(kError, "the member is too old for --skip-unreadable; upgrade it first");
+      return Fail(kError, "--skip-unreadable needs a kvd server");
     }
     if (!page.ok()) return Fail(page);
     for (int i = 0; i < page.response.kvs_size() && saved < limit; ++i, ++saved) {

@@ -428,31 +428,27 @@ Outcome RunImport(const ImportArguments& arguments) {
 }  // namespace
 
 Command ImportCommand() {
-  return {
-      .name = "import",
-      .summary = "Import key-value pairs from a file",
-      .arguments = "<file>",
-      .text =
-          "The file must be in the format produced by `kvctl export`: one JSON object per\n"
-          "line, with the key and value in base64. Other fields are ignored, and leases are\n"
-          "not imported. Use `-` to read standard input.\n\n"
-          "Progress is saved in <file>.progress until the import completes, so you can\n"
-          "resume an interrupted import by running the same command again. An import from\n"
-          "standard input cannot be resumed.\n\n"
-          "The import survives leader changes and endpoint failures. It retries puts whose\n"
-          "outcome is unknown, so a new key's version may be greater than 1. If a key\n"
-          "appears more than once, the last line normally wins. kvctl warns you if a\n"
-          "delayed put from an earlier line could still overwrite it.\n\n"
-          "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if\n"
-          "interrupted, 6 if the file cannot be read.\n\n"
-          "Examples:\n"
-          "  kvctl import pairs.jsonl\n"
-          "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
-          "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
-      .run = WithUsageCheck(RunImport),
-      .removed_flags = {
-          {"--inflight",
-           "omit it; to throttle an import, use `kvctl quota set PREFIX --writes-per-second N`"}}};
+  return {.name = "import",
+          .summary = "Import key-value pairs from a file",
+          .arguments = "<file>",
+          .text =
+              "The file must be in the format produced by `kvctl export`: one JSON object per\n"
+              "line, with the key and value in base64. Other fields are ignored, and leases are\n"
+              "not imported. Use `-` to read standard input.\n\n"
+              "Progress is saved in <file>.progress until the import completes, so you can\n"
+              "resume an interrupted import by running the same command again. An import from\n"
+              "standard input cannot be resumed.\n\n"
+              "The import survives leader changes and endpoint failures. It retries puts whose\n"
+              "outcome is unknown, so a new key's version may be greater than 1. If a key\n"
+              "appears more than once, the last line normally wins. kvctl warns you if a\n"
+              "delayed put from an earlier line could still overwrite it.\n\n"
+              "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if\n"
+              "interrupted, 6 if the file cannot be read.\n\n"
+              "Examples:\n"
+              "  kvctl import pairs.jsonl\n"
+              "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
+              "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",
+          .run = WithUsageCheck(RunImport)};
 }
 
 }  // namespace kv::kvctl

@@ -158,7 +158,7 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   return kOk;
 }
 
-// Implements `kvctl ttl` with only the etcd API, so that it also works with etcd and older kvd.
+// Implements `kvctl ttl` with only the etcd API, so that it also works with etcd.
 Outcome ShowKeyTtl(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const pb::RangeRequest range = client::RequestFor({arguments.rest[0]});

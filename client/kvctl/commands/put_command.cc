@@ -40,9 +40,9 @@ std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& pu
   if (extras.if_mod_revision) request.set_if_mod_revision(*extras.if_mod_revision);
   request.set_ttl_seconds(*extras.ttl_seconds);
   const auto answer = session.Call(kNativePutWithTtl, request);
-  // Fall back to the etcd API if the server lacks this method, the put's condition failed, the
-  // cluster isn't fully upgraded, or this member can't take writes. On that path, the client
-  // retries until there is a leader, and fails over from a learner to another endpoint.
+  // Fall back to the etcd API if the server lacks this method, the put's condition failed, or this
+  // member can't take writes. On that path, the client retries until there is a leader, and fails
+  // over from a learner to another endpoint.
   if (absl::IsUnimplemented(answer.status) || absl::IsFailedPrecondition(answer.status) ||
       (absl::IsUnavailable(answer.status) &&
        absl::StrContains(answer.status.message(), "not applied"))) {

@@ -1,9 +1,7 @@
 // The commands `kvctl recover plan|forget`, for a cluster that has lost its quorum or its disks.
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
-#include <set>
 #include <tuple>
 #include <utility>
 
@@ -67,86 +65,44 @@ std::string PlanText(const RecoverPlanResponse& plan) {
   return text;
 }
 
-// What one endpoint knows about the kvd processes and backups. If `status` is OK, the answer is in
-// `old_plan` for a server that runs kvd 0.3.0, and in `facts` for a newer one.
+// What one endpoint knows about the kvd processes and backups. `facts` is empty unless `status` is
+// OK.
 struct EndpointFindings {
   std::string endpoint;
   absl::Status status;
-  recovery::Facts facts = {};
-  RecoverPlanResponse old_plan = {};  // A 0.3.0 server builds the plan itself.
+  recovery::Facts facts;
 };
 
-// Queries one endpoint. It tries the RPC of kvd 0.3.0 first, which newer servers reject at once.
-// Trying the new RPC first could waste the whole timeout on retries, because a 0.3.0 process that
-// is not a cluster member answers unknown RPCs with UNAVAILABLE.
-EndpointFindings AskForFindings(const Session& session, const std::string& endpoint,
-                                absl::Duration timeout) {
-  const auto old = session.CallAt(endpoint, client::kRecoverPlan, {}, timeout);
-  // A newer server answers that kvctl is "too old". Check the text, because 0.3.0 returns
-  // FAILED_PRECONDITION for other reasons.
-  const bool upgraded = absl::IsFailedPrecondition(old.status) &&
-                        Text(old.status).find("too old") != std::string::npos;
-  if (!upgraded) return {.endpoint = endpoint, .status = old.status, .old_plan = old.response};
-  const auto answer = session.CallAt(endpoint, client::kRecoveryFacts, {}, timeout);
-  return {.endpoint = endpoint, .status = answer.status, .facts = answer.response};
-}
-
-// Chooses the endpoint that the plan's suggested commands will use. `response` selects the field to
-// compare: `facts` or `old_plan`. Endpoints rank first by whether they filled in that field, then
-// by how many backups they can read (a restore needs one), then by the newest Raft log they see.
-template <typename Response>
-const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all,
-                                     Response EndpointFindings::* response) {
-  return *std::ranges::max_element(all, {}, [response](const EndpointFindings& findings) {
-    const Response& own = findings.*response;
+// Chooses the endpoint that the plan's suggested commands will use. Endpoints rank first by whether
+// they answered, then by how many backups they can read (a restore needs one), then by the newest
+// Raft log they see.
+const EndpointFindings& BestEndpoint(const std::vector<EndpointFindings>& all) {
+  return *std::ranges::max_element(all, {}, [](const EndpointFindings& findings) {
+    const recovery::Facts& facts = findings.facts;
     std::pair<uint64_t, uint64_t> newest;
-    for (const auto& process : own.processes()) {
+    for (const recovery::Process& process : facts.processes()) {
       const kvd::v1::Log& log = process.node_status().log();
       newest = std::max(newest, {log.last_term(), log.last_index()});
     }
-    const auto backups = std::ranges::count_if(own.backups(), &Response::Backup::has_log);
-    return std::tuple(!own.processes().empty(), backups, newest);
+    const auto backups = std::ranges::count_if(facts.backups(), &recovery::Backup::has_log);
+    return std::tuple(!facts.processes().empty(), backups, newest);
   });
 }
 
-// Returns the best endpoint's response, extended with the processes and backups of all endpoints.
-// The result can contain duplicates. A failed endpoint is listed as a process that did not answer.
-template <typename Response>
-Response MergeFindings(const std::vector<EndpointFindings>& all,
-                       Response EndpointFindings::* response) {
-  Response merged = BestEndpoint(all, response).*response;
+// Extends the best endpoint's facts, `merged`, with the processes and backups of all endpoints. The
+// result can contain duplicates. A failed endpoint is listed as a process that did not answer.
+recovery::Facts MergeFindings(recovery::Facts merged, const std::vector<EndpointFindings>& all) {
   // Keep only the best endpoint's own process, which must stay first. The loop adds the rest again.
   merged.mutable_processes()->DeleteSubrange(1, merged.processes_size() - 1);
   for (const EndpointFindings& findings : all) {
-    merged.mutable_processes()->MergeFrom((findings.*response).processes());
-    merged.mutable_backups()->MergeFrom((findings.*response).backups());
+    merged.mutable_processes()->MergeFrom(findings.facts.processes());
+    merged.mutable_backups()->MergeFrom(findings.facts.backups());
     if (findings.status.ok()) continue;
     auto& silent = *merged.add_processes();
     silent.set_name(findings.endpoint);
     silent.set_error(client::WhyUnreachable(findings.status).value_or(Text(findings.status)));
   }
   return merged;
-}
-
-absl::Status PlanError(const absl::Status& status, const std::string& endpoint) {
-  return {status.code(), ErrorText(status, client::WriteOutcome::kNotDone, endpoint)};
-}
-
-// The fallback for when no server newer than 0.3.0 has answered. Sends the merged findings to the
-// best endpoint, which builds the plan.
-absl::StatusOr<RecoverPlanResponse> PlanOnOldServer(const Session& session,
-                                                    const std::vector<EndpointFindings>& all,
-                                                    absl::Duration timeout) {
-  const EndpointFindings& best = BestEndpoint(all, &EndpointFindings::old_plan);
-  if (!best.status.ok()) return PlanError(best.status, best.endpoint);
-  if (all.size() == 1 || best.old_plan.processes().empty()) return best.old_plan;
-  const RecoverPlanResponse merged = MergeFindings(all, &EndpointFindings::old_plan);
-  kvd::v1::RecoverPlanRequest request;
-  *request.mutable_processes() = merged.processes();
-  *request.mutable_backups() = merged.backups();
-  const auto answer = session.CallAt(best.endpoint, client::kRecoverPlan, request, timeout);
-  if (!answer.ok()) return PlanError(answer.status, best.endpoint);
-  return answer.response;
 }
 
 // Converts a plan and its facts to the message that kvctl prints.
@@ -186,68 +142,29 @@ RecoverPlanResponse PlanOutput(const recovery::Facts& facts, const RecoveryPlan&
   return output;
 }
 
-// Fails if a 0.3.0 endpoint sees a disk or backup that `facts` lacks.
-//
-// Upgraded members also report the 0.3.0 processes that they reach, so `facts` usually cover
-// everything. But an old endpoint may reach another disk or backup, and reports its details in a
-// format that only 0.3.0 reads. A plan that ignored it could discard the newest data.
-absl::Status CheckOldEndpointsSeeNoMore(const std::vector<EndpointFindings>& all,
-                                        const recovery::Facts& facts) {
-  std::set<std::string> disks;
-  for (const recovery::Process& process : facts.processes()) {
-    disks.insert(process.node_status().node_uuid());
-  }
-  std::set<std::pair<std::string, uint64_t>> backups;
-  for (const recovery::Backup& backup : facts.backups()) {
-    if (backup.has_log()) backups.emplace(backup.url(), backup.cluster_id());
-  }
-
-  std::vector<std::string> old_endpoints;
-  std::set<std::string> missing;
-  for (const EndpointFindings& findings : all) {
-    if (!findings.old_plan.processes().empty()) old_endpoints.push_back(findings.endpoint);
-    for (const auto& process : findings.old_plan.processes()) {
-      const kvd::v1::NodeStatusResponse& status = process.node_status();
-      if (status.has_log() && !disks.contains(status.node_uuid())) {
-        missing.insert("the disk of " + process.name());
-      }
-    }
-    for (const auto& backup : findings.old_plan.backups()) {
-      if (backup.has_log() && !backups.contains({backup.url(), backup.cluster_id()})) {
-        missing.insert("the backup at " + backup.url());
-      }
-    }
-  }
-  if (missing.empty()) return absl::OkStatus();
-  return FailedPrecondition(
-      "cannot combine the reports of different releases: only endpoints that still run kvd 0.3.0 "
-      "can reach {}. Run \"kvctl --endpoints {} recover plan\", repeat it with the other "
-      "endpoints, and follow the plan whose table shows the newest data",
-      fmt::join(missing, " and "), fmt::join(old_endpoints, ","));
-}
-
 // Asks all endpoints, because each may reach different processes and backups.
 absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
                                                       absl::Duration timeout) {
-  const std::vector<EndpointFindings> all = AskAll(
-      session.options().endpoints,
-      [&](const std::string& endpoint) { return AskForFindings(session, endpoint, timeout); });
-  if (BestEndpoint(all, &EndpointFindings::facts).facts.processes().empty()) {
-    return PlanOnOldServer(session, all, timeout);
+  const std::vector<EndpointFindings> all =
+      AskAll(session.options().endpoints, [&](const std::string& endpoint) {
+        const auto answer = session.CallAt(endpoint, client::kRecoveryFacts, {}, timeout);
+        return EndpointFindings{endpoint, answer.status, answer.response};
+      });
+  const EndpointFindings& best = BestEndpoint(all);
+  if (best.facts.processes().empty()) {
+    const absl::Status error =
+        best.status.ok() ? absl::UnknownError("the response lists no process") : best.status;
+    return absl::Status(error.code(),
+                        ErrorText(error, client::WriteOutcome::kNotDone, best.endpoint));
   }
-  const recovery::Facts facts = WithoutDuplicates(MergeFindings(all, &EndpointFindings::facts));
-  const RecoveryPlan plan = PlanRecovery(facts);
-  if (!plan.steps.empty()) RETURN_IF_ERROR(CheckOldEndpointsSeeNoMore(all, facts));
-  return PlanOutput(facts, plan);
+  const recovery::Facts facts = WithoutDuplicates(MergeFindings(best.facts, all));
+  return PlanOutput(facts, PlanRecovery(facts));
 }
 
 Outcome ShowPlan(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   ASSIGN_OR_RETURN(RecoverPlanResponse plan,
                    BuildRecoveryPlan(session, session.TimeoutOr(kPlanTimeout)));
-  // Don't print the two binary fields that only 0.3.0 servers can read.
-  for (auto& process : *plan.mutable_processes()) process.clear_report();
-  for (auto& backup : *plan.mutable_backups()) backup.clear_ancestors();
   plan.set_verdict(WithClusterFlags(plan.verdict()));
   for (std::string& step : *plan.mutable_steps()) step = WithClusterFlags(step);
   Print(WantsJson(arguments) ? JsonLineOf(plan) : PlanText(plan));
@@ -303,16 +220,9 @@ std::vector<Command> RecoveryCommands() {
           "Example:\n"
           "  kubectl -n kvd exec kvd-0 -- kvctl recover forget 1f2e3d4c5b6a7988",
       .run = WithUsageCheck(ForgetCluster)};
-  // Keep the old name `kvctl cluster forget` working, because 0.3.0 members still suggest it.
-  Command old_forget = forget;
-  old_forget.hidden = true;
   return {{.name = "recover",
            .summary = "Recover a cluster that has lost its quorum or its disks",
-           .children = {plan, forget}},
-          {.name = "cluster",
-           .summary = "See `kvctl status`, `kvctl member` and `kvctl recover` instead",
-           .children = {old_forget},
-           .hidden = true}};
+           .children = {plan, forget}}};
 }
 
 }  // namespace kv::kvctl

@@ -131,12 +131,12 @@ std::vector<Command> UtilityCommands() {
 }  // namespace
 
 Command UnsupportedEtcdctlCommand(std::string_view name) {
-  return {
-      .name = name,
-      .hidden = true,
-      .removed = CalledAsEtcd()
-                     ? "this etcdctl is kvd's kvctl; use etcd's own etcdctl, which works with kvd"
-                     : "use etcd's own etcdctl, which works with kvd"};
+  return {.name = name,
+          .hidden = true,
+          .unsupported =
+              CalledAsEtcd()
+                  ? "this etcdctl is kvd's kvctl; use etcd's own etcdctl, which works with kvd"
+                  : "use etcd's own etcdctl, which works with kvd"};
 }
 
 const Command& Root() {

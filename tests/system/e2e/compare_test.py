@@ -194,7 +194,7 @@ def test_kvctl_has_all_commands_and_flags_of_etcdctl():
 
 
 @pytest.mark.parametrize("path", LEFT_TO_ETCDCTL)
-def test_a_removed_command_points_to_etcdctl(path):
+def test_an_unsupported_command_points_to_etcdctl(path):
     flags = [f"--{name}=1" for name in json.loads((HERE / "flags.json").read_text())[path]]
     for program, usage_error in (BIN / "kvctl", 128), (alias("etcdctl"), 1):
         assert path.split()[-1] not in help_of(program, path.split()[:-1])[1]

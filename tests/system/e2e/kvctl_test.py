@@ -514,8 +514,7 @@ def test_changes_that_cannot_be_undone_need_a_yes(cli, new_cluster):
     added = cli.objects("member", "add", "m2", "--learner", "--peer-urls=http://127.0.0.1:1")[0]
     name = f"cluster {added['header']['cluster_id']:x} at {cluster.endpoints}? [y/N]"
     assert "Remove member m1 (" in cli.shown("member", "remove", "m1", answer="", code=1).text
-    for parent in "recover", "cluster":  # Members that run 0.3.0 print the old name.
-        assert "Abandon cluster 1f" in cli.shown(parent, "forget", "1f", answer="n", code=1).text
+    assert "Abandon cluster 1f" in cli.shown("recover", "forget", "1f", answer="n", code=1).text
     for command in ["compaction", revision], ["member", "remove", f"{added['member']['ID']:x}"]:
         assert name in cli.shown(*command, answer="n", code=1).text
         cli.shown(*command, answer="y")

@@ -143,8 +143,6 @@ TEST_CASE("the error names the wrong part of the command line") {
   CHECK(Complaint({"member", "nope"}).find("\"kvctl member\"") != std::string::npos);
   CHECK(Complaint({"get", "a", "--nope"}).find("unknown flag: --nope") != std::string::npos);
   CHECK(Complaint({"get", "-5"}).find("unknown shorthand flag: '5'") != std::string::npos);
-  CHECK(Complaint({"import", "f", "--inflight=9"}).find("--writes-per-second") !=
-        std::string::npos);
   CHECK(Complaint({"get", "---x"}).starts_with("unknown flag: ---x"));
   CHECK(Complaint({"get.put", "a"}).starts_with("unknown command \"get.put\""));
   CHECK(Complaint({"get", "a", "--limit", "x"}).find("--limit") != std::string::npos);

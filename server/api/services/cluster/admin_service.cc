@@ -48,7 +48,6 @@ std::string WithoutLeaseIds(const std::string& encoded) {
 void AdminService::AddTo(RpcService& rpcs) {
   rpcs.AddUnary("Admin/NodeStatus", this, &AdminService::NodeStatus);
   rpcs.AddUnary("Admin/RecoveryFacts", this, &AdminService::RecoveryFacts);
-  rpcs.AddUnary("Admin/RecoverPlan", this, &AdminService::RecoverPlan);
   rpcs.AddUnary("Admin/ForgetCluster", this, &AdminService::ForgetCluster);
   if (handlers_.debug_info) rpcs.AddUnary("Admin/DebugInfo", this, &AdminService::DebugInfo);
   if (monitor_ == nullptr) return;
@@ -69,16 +68,6 @@ void AdminService::NodeStatus(const Call&, kvd::v1::NodeStatusRequest,
 void AdminService::RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsRequest&,
                                  Done<kvd::v1::RecoveryFactsResponse> done) {
   handlers_.recovery_facts(call, std::move(done));
-}
-
-// This RPC is obsolete and always fails. kvctl 0.3.0 prints the error, and later versions react to
-// it by calling RecoveryFacts.
-void AdminService::RecoverPlan(const Call&, const kvd::v1::RecoverPlanRequest&,
-                               Done<kvd::v1::RecoverPlanResponse> done) {
-  // Keep the words "too old", which kvctl looks for.
-  std::move(done)(
-      FailedPrecondition("this kvctl is too old to plan a recovery for this server; run \"kvctl "
-                         "recover plan\" with kvctl 0.4.0 or later"));
 }
 
 void AdminService::ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,

@@ -41,8 +41,6 @@ class AdminService {
                   Done<kvd::v1::NodeStatusResponse> done);
   void RecoveryFacts(const Call& call, const kvd::v1::RecoveryFactsRequest& request,
                      Done<kvd::v1::RecoveryFactsResponse> done);
-  void RecoverPlan(const Call& call, const kvd::v1::RecoverPlanRequest& request,
-                   Done<kvd::v1::RecoverPlanResponse> done);
   void ForgetCluster(const Call& call, kvd::v1::ForgetClusterRequest request,
                      Done<kvd::v1::ForgetClusterResponse> done);
   void DebugInfo(const Call& call, const kvd::v1::DebugInfoRequest& request,

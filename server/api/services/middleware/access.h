@@ -130,7 +130,6 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     // checking the password against --auth-root-password-file.
     {"Admin/NodeStatus", Need::kAuthenticated, {}, ServedBy::kProcess},
     {"Admin/RecoveryFacts", Need::kRoot, {}, ServedBy::kProcess},
-    {"Admin/RecoverPlan", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ForgetCluster", Need::kRoot, "forget cluster {cluster_id}", ServedBy::kProcess},
     {"Admin/DebugInfo", Need::kRoot, {}, ServedBy::kProcess},
     {"Admin/ClusterStatus", Need::kAuthenticated, {}, ServedBy::kMembers},

@@ -71,17 +71,6 @@ absl::Status Apply(const Flag& flag, const Setting& given, Config& config) {
     config.warnings.push_back(fmt::format("{} is ignored: {}", given.origin, flag.help));
     return absl::OkStatus();
   }
-  // Only flags that have been removed have this callback.
-  if (flag.is_harmless) {
-    if (!flag.is_harmless(given.value)) {
-      return InvalidArgument(
-          "{}: this flag no longer exists, and its value is not safe to ignore; {}", setting,
-          flag.help);
-    }
-    config.warnings.push_back(
-        fmt::format("{} no longer exists and is ignored; {}", given.origin, flag.help));
-    return absl::OkStatus();
-  }
   const auto [status, warning] = flag.apply(given.value);
   if (warning) config.warnings.push_back(fmt::format("{}: {}", setting, *warning));
   if (status.ok()) return absl::OkStatus();

@@ -112,14 +112,7 @@ absl::Status ReadPath(std::string_view text, std::string& target) {
   return text.empty() ? InvalidArgument("must name a file") : absl::OkStatus();
 }
 
-FlagResult ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
-  // The 0.3.0 Helm chart sets this removed value. Ignoring it is safe, so only warn.
-  if (text == "reinitialize") {
-    return Adjusted(
-        "this value was removed and is ignored; to start empty after losing all data, use a new "
-        "--backup-url, and on Kubernetes run \"kvctl recover forget\". Pods with neither "
-        "persistent volumes nor a backup start empty automatically");
-  }
+absl::Status ReadOnTotalLoss(std::string_view text, OnTotalLoss& target) {
   if (text != "halt" && text != "restore") return InvalidArgument("must be halt or restore");
   target = text == "halt" ? OnTotalLoss::kHalt : OnTotalLoss::kRestore;
   return absl::OkStatus();

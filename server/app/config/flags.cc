@@ -489,6 +489,8 @@ absl::Status ReadAutoCompaction(Config& config) {
   return absl::OkStatus();
 }
 
+constexpr std::string_view kMarkerNameFlag = "bootstrap-marker-name";
+
 Flags MakeFlags(Config& config) {
   Flags flags = UsedFlags(config);
   // Flags are applied in list order. TLS must come before --join, whose URL scheme depends on it.
@@ -499,7 +501,11 @@ Flags MakeFlags(Config& config) {
   flags.emplace_back("runtime-config-file", Binding(),
                      "YAML file with settings that are reloaded at runtime", "none", kOther);
   std::ranges::move(ForeignFlags(), std::back_inserter(flags));
-  std::ranges::move(RemovedFlags(config), std::back_inserter(flags));
+  // An unknown setting in a file or variable is ignored. Ignoring this one would hide the ConfigMap
+  // that records that the cluster exists, so kvd could bootstrap an empty one.
+  flags.emplace_back(kMarkerNameFlag, FlagSupport::kUnsupported, cli::Type::kString,
+                     "use the ConfigMap <statefulset>-cluster; if yours has another name, copy it "
+                     "first, and let the members' Role get and patch the copy");
   return flags;
 }
 
@@ -518,7 +524,7 @@ bool IsEtcdFlag(const Flag& flag, std::string_view value) {
       "peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-cert-allowed-cn "
       "peer-cert-allowed-hostname peer-auto-tls tls-min-version tls-max-version cipher-suites "
       "self-signed-cert-validity auth-token auth-token-ttl bcrypt-cost ";
-  if (flag.support == FlagSupport::kRemoved) return false;
+  if (flag.name == kMarkerNameFlag) return false;
   // etcd's --force-new-cluster is a boolean, and only kvd accepts the form NAME=CLUSTER.
   if (flag.name == "force-new-cluster") return value.find('=') == value.npos;
   return flag.support != FlagSupport::kUsed || flag.group == kTraces ||

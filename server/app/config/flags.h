@@ -22,7 +22,6 @@ enum class FlagSupport {
   kUsed,
   kIgnored,      // kvd accepts the flag with a warning. `help` is the reason.
   kUnsupported,  // Accepted only if empty or set to an etcd default. `help` is the alternative.
-  kRemoved,      // Existed in an earlier kvd release (removed_flags.cc). `help` says what to do.
 };
 
 // Binds a flag to a Config field. `read` parses a value and stores it in that field.
@@ -90,8 +89,6 @@ struct Flag : cli::Flag {
   // Parses and stores a value. Null for most flags that kvd does not use, and for --config-file and
   // --runtime-config-file.
   decltype(Binding::read) apply;
-  // Tells whether kvd can safely ignore this value and start. Only removed flags have it.
-  std::function<bool(std::string_view value)> is_harmless;
   // Whether the flag is allowed in --runtime-config-file.
   bool reloadable = false;
   // If true, a misspelling of this flag is an error instead of a warning, because kvd would run
@@ -114,15 +111,13 @@ using Flags = std::vector<Flag>;
 inline constexpr uint16_t kDefaultClientPort = 2379;
 inline constexpr char kAllAddresses[] = "0.0.0.0";
 
-// Returns the flags that kvd uses, then those that only etcd has, and then the removed ones. They
-// write into `config`, which must outlive them.
+// Returns the flags that kvd uses, and then those that only etcd has. They write into `config`,
+// which must outlive them.
 Flags MakeFlags(Config& config);
-// The parts of the table that are defined in other files. RemovedFlags must be applied last,
-// because whether a value is harmless can depend on `config`.
+// The parts of the table that are defined in other files.
 Flags BackupFlags(Config& config);
 Flags DiscoveryFlags(Config& config);
 Flags SecurityFlags(Config& config);
-Flags RemovedFlags(Config& config);
 
 // Whether etcd also has this flag and would accept `value` for it.
 bool IsEtcdFlag(const Flag& flag, std::string_view value);

@@ -19,7 +19,6 @@ from kvdtest.statefulset import Pods
 from kvdtest.stores import files_below
 
 RESTORE = "--bootstrap-on-total-loss=restore"
-REMOVED = "--bootstrap-on-total-loss=reinitialize"  # Pods of the 0.3.0 chart still have it.
 
 
 def dry_run(member, *flags):
@@ -245,9 +244,7 @@ def test_a_waiting_member_takes_the_other_ways_on(new_cluster, folder):
     assert cluster.kvctl("get", "k").stdout == "first"
 
     lose_disks(cluster)
-    cluster.flags.append(REMOVED)
     await_waiting(cluster, "a new --backup-url")
-    assert re.search("reinitialize.*ignored", member.log())
     member.stop()
     old_backup = files_below(folder / "backup")
     (folder / "new/backup").mkdir(parents=True)
@@ -316,7 +313,7 @@ def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
 
 @pytest.mark.namespaces
 def test_pods_with_a_backup_start_empty_only_with_a_new_url(folder):
-    with Pods(3, [*backup_flags(folder), REMOVED]) as pods:
+    with Pods(3, backup_flags(folder)) as pods:
         pods.persistent = False
         pods.await_members()
         for pod in pods.members:
@@ -338,9 +335,9 @@ def test_pods_with_a_backup_start_empty_only_with_a_new_url(folder):
 
 
 @pytest.mark.namespaces
-@pytest.mark.parametrize(("persistent", "flag"), [(True, REMOVED), (False, "--bootstrap-on-total-loss=halt")])
-def test_pods_wait_until_their_lost_cluster_is_forgotten(persistent, flag):
-    with Pods(3, [flag]) as pods:
+@pytest.mark.parametrize(("persistent", "flags"), [(True, []), (False, ["--bootstrap-on-total-loss=halt"])])
+def test_pods_wait_until_their_lost_cluster_is_forgotten(persistent, flags):
+    with Pods(3, flags) as pods:
         pods.persistent = persistent
         pods.await_members()
         lose_volumes(pods)
@@ -360,9 +357,8 @@ def test_a_persistent_cluster_is_not_replaced_after_the_statefulset_drops_its_vo
 
 
 @pytest.mark.namespaces
-@pytest.mark.parametrize("flags", [[], [REMOVED]])
-def test_pods_without_persistence_or_a_backup_start_empty(flags):
-    with Pods(3, flags) as pods:
+def test_pods_without_persistence_or_a_backup_start_empty():
+    with Pods(3) as pods:
         pods.persistent = False
         pods.await_members()
         pods.kvctl("put", "k", "v")

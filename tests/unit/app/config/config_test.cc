@@ -1424,67 +1424,14 @@ TEST_CASE("every flag of etcd 3.4 to 3.7 has an effect, or a warning, or stops t
   CHECK(Error(Load({"--discovery-password=secret"})).find("secret") == std::string::npos);
 }
 
-TEST_CASE("a removed flag stops the start only if its value is not safe to ignore") {
-  struct Row {
-    std::string name;
-    std::vector<std::string> harmless;  // The first one is what the chart of 0.3.0 sets.
-    std::string harmful;
-    std::string replacement;
-  };
+TEST_CASE("--bootstrap-marker-name is never ignored, because a cluster could start empty") {
   const Environment pod = {{"KVD_KUBERNETES_STATEFULSET", "kvd"}, {"KVD_NAME", "kvd-0"}};
-  for (const Row& row : std::vector<Row>{
-           {"lease-reads", {"false", "true"}, "", "ReadIndex"},
-           {"bootstrap-max-founders", {"3", "5"}, "", "3 members"},
-           {"bootstrap-marker-name", {"kvd-cluster"}, "mine", "<statefulset>-cluster"},
-           {"max-catching-up", {"2", "1"}, "", "2 new members"},
-           {"membership-replace-after-inactive", {"10s", "3s", "11s"}, "", "--membership-timeout"},
-           {"membership-stability-window", {"30s", "3s", "31s"}, "", "--membership-timeout"},
-           {"membership-unreachable-before-remove",
-            {"30s", "3s", "1h"},
-            "",
-            "--membership-timeout"},
-           {"desired-replicas-poll-interval", {"10s", "1m"}, "", "--membership-timeout"},
-           {"memory-limit-fraction", {"0.5", "0.9", "0.25"}, "", "--memory-bytes"},
-           {"shutdown-leave-timeout", {"45s", "2m"}, "", "45s"}}) {
-    const EtcdFlag flag{.name = row.name, .type = "", .fallback = ""};
-    for (const std::string& value : row.harmless) {
-      for (const auto& [origin, line] : LoadInThreeWays(flag, value, pod)) {
-        INFO(origin << "=" << value);
-        REQUIRE(Error(line) == "");
-        const std::string warnings = Show(line->config, "warnings");
-        CHECK(warnings.starts_with(origin));
-        CHECK(warnings.find(row.replacement) != std::string::npos);
-      }
-    }
-    if (row.harmful.empty()) continue;
-    for (const auto& [origin, line] : LoadInThreeWays(flag, row.harmful, pod)) {
-      INFO(origin << "=" << row.harmful);
-      CHECK(Error(line).starts_with(origin));
-      CHECK(Error(line).find(row.replacement) != std::string::npos);
-    }
+  const EtcdFlag flag{.name = "bootstrap-marker-name", .type = "", .fallback = ""};
+  for (const auto& [origin, line] : LoadInThreeWays(flag, "mine", pod)) {
+    INFO(origin);
+    CHECK(Error(line).starts_with(origin));
+    CHECK(Error(line).find("<statefulset>-cluster") != std::string::npos);
   }
-  CHECK(Load({"--lease-reads", "--name=a"}).value().config.name == "a");
-}
-
-TEST_CASE("a member is never replaced or removed earlier than a removed flag says") {
-  const auto timers = [](const std::string& flag) {
-    return Load({flag}).value().config.node.membership.reconciler;
-  };
-  CHECK(timers("--membership-replace-after-inactive=1m").membership_timeout == absl::Minutes(1));
-  CHECK(timers("--membership-stability-window=3m").removal_timeout() == absl::Minutes(3));
-  CHECK(timers("--membership-unreachable-before-remove=1h").removal_timeout() == absl::Hours(1));
-  CHECK(timers("--membership-stability-window=3s").removal_timeout() == absl::Seconds(30));
-}
-
-TEST_CASE("a removed flag is harmless where it had no effect") {
-  const auto load_with_a_limit = [](const std::vector<std::string>& arguments) {
-    return Load(arguments, {}, "",
-                {{"/proc/self/cgroup", "0::/\n"}, {"/sys/fs/cgroup/memory.max", "1073741824"}});
-  };
-  CHECK(Error(load_with_a_limit({"--memory-limit-fraction=0.25"})).find("--memory-bytes") !=
-        std::string::npos);
-  CHECK(load_with_a_limit({"--memory-limit-fraction=0.25", "--memory-bytes=67108864"}).ok());
-  CHECK(Load({"--bootstrap-marker-name=mine"}).ok());
 }
 
 TEST_CASE("a configuration file with all keys of etcd and its default values works") {

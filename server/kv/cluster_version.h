@@ -18,25 +18,19 @@
 
 namespace kv {
 
-// The version of a state that is empty or was imported from etcd. kvd 0.3.0 started every cluster
-// at this version and served clients before raising it. To replay the logs and backups of those
-// clusters, the state machine still implements versions 1 and 2.
+// The version of a state that is empty or was imported from etcd. The state machine implements
+// every version from this one on, so that it can replay the logs and backups of all releases.
 inline constexpr uint32_t kInitialClusterVersion = 1;
 
 // These constants are defined out of line so that upgrade tests can link in other values.
 extern const uint32_t kMaxClusterVersion;  // The newest version that this program supports.
-// Every member supports this version, so a leader raises the cluster to it without waiting for the
-// members' reports.
+// The newest version of the previous release. Peers that don't support it are rejected, so a leader
+// raises the cluster to it before any client command, without waiting for the members' reports.
+// Stored data may have any lower version.
 extern const uint32_t kMinClusterVersion;
-// This program does not try to join a running cluster whose version is lower than this.
-extern const uint32_t kOldestVersionToJoin;
 
 // Returns FAILED_PRECONDITION if `version` is above `newest`. The error message uses `subject`,
 // such as "the state", to say what needs that version.
 absl::Status CheckCanApply(std::string_view subject, uint32_t version, uint32_t newest);
-
-// Checks the version of a data directory or backup before it is used. Like CheckCanApply, but also
-// rejects versions below kMinClusterVersion, except for kInitialClusterVersion.
-absl::Status CheckClusterVersion(std::string_view subject, uint32_t version, uint32_t newest);
 
 }  // namespace kv

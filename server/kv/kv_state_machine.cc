@@ -542,6 +542,18 @@ Reply KvStateMachine::ExecuteStateCheck(Batch& batch, const CommandView& command
   return {};
 }
 
+// kvd 0.1.0 and 0.2.0 did not record which member's snapshot a state was copied from, so two of
+// their states may share one corruption. Giving them all the same source, 0, keeps them from
+// outvoting a third member until a state check has confirmed them.
+void KvStateMachine::MarkAsPossibleCopy(Batch& batch) {
+  const bool is_new = pending_.cluster_version == kInitialClusterVersion && batch.revision() == 1;
+  if (is_new) return;
+  const auto row = store_.Latest().GetMetadata(kSourcesRow);
+  const std::optional<std::string> sources = row.value_or(std::nullopt);
+  // A restore or an import leaves an empty list.
+  if (sources != "") batch.SetMetadata(kSourcesRow, sources.value_or("") + EncodeU64(0));
+}
+
 Reply KvStateMachine::ExecuteClusterVersion(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<kvd::internal::ClusterVersion>(command));
   if (request.version() > pending_.cluster_version) {
@@ -551,6 +563,7 @@ Reply KvStateMachine::ExecuteClusterVersion(Batch& batch, const CommandView& com
     const absl::Status supported =
         CheckCanApply("the Raft log", request.version(), options_.max_cluster_version);
     KV_CHECK(supported.ok(), Message(supported));
+    if (pending_.cluster_version < kFullHashVersion) MarkAsPossibleCopy(batch);
     pending_.cluster_version = request.version();
     batch.SetMetadata(kClusterVersionRow, EncodeVersion(request.version()));
   }

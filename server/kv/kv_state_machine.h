@@ -112,6 +112,7 @@ class KvStateMachine final : public StateMachine {
   Reply ExecuteUsers(Batch& batch, const CommandView& command);
   Reply ExecuteTokens(Batch& batch, const CommandView& command);
   Reply ExecuteStateCheck(Batch& batch, const CommandView& command, Index index);
+  void MarkAsPossibleCopy(Batch& batch);
   Reply ExecuteClusterVersion(Batch& batch, const CommandView& command);
   Reply ExecuteMaintenance(Batch& batch, const CommandView& command);
 

@@ -54,7 +54,9 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
   const std::string name = text->substr(0, space);
   const std::optional<uint32_t> version =
       space == std::string::npos ? 1 : ParseNumber<uint32_t>(text->substr(space + 1));
-  const bool well_formed = version.value_or(0) != 0 && *text == name + VersionSuffix(*version);
+  // kvd 0.1.0 writes the version as a single digit.
+  const bool well_formed = version.value_or(0) != 0 && (*text == name + VersionSuffix(*version) ||
+                                                        text->size() == name.size() + 2);
   if (!NumberOf(name) || !well_formed) {
     return DataLoss("{} is corrupt: expected a state directory name and a cluster version", path);
   }
@@ -62,8 +64,8 @@ absl::StatusOr<StateDirectory::State> StateDirectory::ReadStateFile(rocksdb::Env
 }
 
 absl::Status StateDirectory::WriteStateFile(State& state, uint32_t cluster_version) {
-  // Never write a version below the minimum, or the member would fail to start again. Such
-  // versions occur while an old log is replayed.
+  // Replaying an old log passes through lower versions. Never write one, because the previous
+  // release may refuse it after a rollback.
   cluster_version = std::max(cluster_version, kMinClusterVersion);
   const std::string version = VersionSuffix(cluster_version);
   RETURN_IF_ERROR(WriteFileAtomically(env_, PathOf(kStateFile), state.name + version + "\n"));

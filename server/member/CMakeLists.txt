@@ -1,7 +1,8 @@
 # Needs no sockets, so that tests and the simulation can hold many members in one process.
 kv_module(member COLD
   SRCS bootstrap_driver.cc data_directory.cc disk_facts.cc membership.cc membership_leader.cc node.cc peer_watch.cc
-       probation.cc recovery.cc relocation.cc restore_sources.cc second_voter.cc self_repair.cc start_plan.cc
+       old_directories.cc probation.cc recovery.cc relocation.cc restore_sources.cc second_voter.cc self_repair.cc
+       start_plan.cc
        startup.cc state_check.cc
   DEPS kv_member_repair kv_member_cluster kv_kv kv_replica kv_raft kv_base kv_base_runtime kv_entry kv_mvcc kv_proto
        kv_storage RocksDB::rocksdb)

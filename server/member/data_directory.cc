@@ -447,8 +447,8 @@ void DataDirectory::WriteRepairRecord() {
 void DataDirectory::ConfirmCorruption() {
   corruption_confirmed_ = true;
   // From now on kvd may tell the operator to delete the repair record, but a divergence must not be
-  // forgotten. Writing the record also creates a separate `diverged` file, which is missing if
-  // release 0.3.0 wrote the record.
+  // forgotten. Writing the record also creates a separate `diverged` file, which a record of format
+  // 1 doesn't have.
   if (repair_record_.diverged) WriteRepairRecord();
 }
 

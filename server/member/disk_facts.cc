@@ -101,12 +101,6 @@ absl::Status InspectSmallFiles(rocksdb::Env* env, const MemberOptions& member,
     ASSIGN_OR_RETURN(facts.cluster_version, version);
   }
   RETURN_IF_ERROR(InspectIdentity(env, member, storage, facts));
-  // The volume of a removed member may be from any earlier release, because removed members are not
-  // upgraded. Its state is never opened again, so an old version must not keep it from rejoining.
-  if (facts.identity.state == cluster::State::kRemoved &&
-      facts.cluster_version < kMinClusterVersion) {
-    facts.cluster_version.reset();
-  }
   const std::string aside = fmt::format("{}{:x}", kRemovedPrefix, facts.identity.member_id);
   ASSIGN_OR_RETURN(facts.moved_aside, FileExists(env, storage.Path(aside)));
   ASSIGN_OR_RETURN(facts.repair_record,

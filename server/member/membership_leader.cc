@@ -143,7 +143,9 @@ Task<std::string> MembershipLeader::OnJoin(std::string bytes, absl::Duration tim
   // member would move its old data aside and receive nothing to replace it.
   if (machine_.health() != raft::Health::kHealthy)
     co_return cluster::RetryJoin("the leader's data is corrupt");
-  cluster::JoinFacts facts{.cluster_version = machine_.cluster_version(),
+  // A new leader may not have applied its own raise to the minimum version yet.
+  const uint32_t version = std::max(machine_.cluster_version(), kMinClusterVersion);
+  cluster::JoinFacts facts{.cluster_version = version,
                            .token_hash = self_.token_hash(),
                            .counted = CountSource() != nullptr,
                            .desired = leadership_->reconciler.desired(),

@@ -9,6 +9,7 @@
 #include "base/quoting.h"
 #include "base/status.h"
 #include "base/timeline_id.h"
+#include "server/member/old_directories.h"
 #include "server/member/repair/recheck.h"
 #include "server/replica/forward.h"
 #include "storage/disk/disk_error.h"
@@ -222,7 +223,7 @@ absl::Status CheckRestoredBackup(const std::string& backup, const DiskFacts& fac
   }
   // Allow an unexpected backup in two cases. If the node has joined an existing cluster, Bootstrap
   // decides what to do with it. If the node is the only initial member, the backup came from a
-  // forced recovery or from --restore-from in kvd 0.3.0.
+  // forced recovery or from the --restore-from of an earlier release.
   if (identity.state == State::kMember && (!identity.record || identity.bootstrapped_alone()))
     return absl::OkStatus();
   return FailedPrecondition(
@@ -249,10 +250,7 @@ StartPlan DecideWithoutData(const DiskFacts& facts, const StartOptions& config) 
   const std::string backup = facts.restore ? facts.restore->Describe() : "";
   if (const absl::Status fits = CheckRestoredBackup(backup, facts, config); !fits.ok())
     return CannotUse(fits, config);
-  // kvd 0.3.0 recorded its membership before it fetched the backup, and may have crashed in
-  // between. Such a member has sent no Raft message, so it is safe to start over.
-  if (!config.restore.from.empty() && !facts.restore && facts.identity.state == State::kMember &&
-      facts.identity.bootstrapped_alone()) {
+  if (CrashedBeforeFetchingBackup(facts, config)) {
     return {Step::kGiveUp,
             "discarding an unfinished cluster because the backup from --restore-from is missing"};
   }
@@ -299,12 +297,7 @@ bool IsUnrelatedTo(uint64_t wanted, const DiskFacts& facts) {
   if (!facts.holds || !facts.repair_record.state_corruption.empty() ||
       cluster::ToPosition(facts.holds->last()) == cluster::kBootstrapPosition)
     return false;
-  if (facts.sources.empty()) {
-    // kvd 0.3.0 did not record the source of a restore, so accept any cluster that it may have
-    // restored.
-    return !facts.has_jumped &&
-           !(identity.record && cluster::HoldsBackup(identity.record->initial_members()));
-  }
+  if (facts.sources.empty()) return !MayHaveUnrecordedRestore(facts);
   // A full list may have dropped its oldest entries.
   return facts.sources.size() < RestoreRecord::kSourcesMax &&
          std::ranges::none_of(
@@ -471,11 +464,13 @@ StartPlan DecideStart(const DiskFacts& facts, const StartOptions& config,
                       absl::Duration failing_for) {
   if (config.storage.disk_was_full) return {Step::kAwaitSpace, "the disk was full"};
   const absl::Status supported =
-      CheckClusterVersion("the data in " + config.storage.data_dir,
-                          facts.cluster_version.value_or(config.member.max_cluster_version),
-                          config.member.max_cluster_version);
+      CheckCanApply("the data in " + config.storage.data_dir,
+                    facts.cluster_version.value_or(config.member.max_cluster_version),
+                    config.member.max_cluster_version);
   if (!supported.ok())
     return RefusePermanently(fmt::format("{}; nothing was changed", Message(supported)));
+  if (const absl::Status kept = CheckProtectionIsKept(facts, config); !kept.ok())
+    return RefusePermanently(std::string(Message(kept)));
   if (!facts.error.ok()) return CannotUse(facts.error, config);
   if (facts.has_etcd_data && config.restore.fetches_backup()) {
     return RefusePermanently(

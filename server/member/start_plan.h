@@ -28,6 +28,7 @@ struct StartOptions {
   BootstrapSettings bootstrap;
   RestoreSettings restore;
   cluster::ForceOptions force;
+  std::string ignored_protection;  // A security setting that is ignored beside --config-file.
 };
 
 struct StartPlan {

@@ -144,19 +144,18 @@ std::optional<BackupHead> BackupHead::Decode(std::string_view bytes) {
                   .gap_through = reader.U64(),
                   .restorable = ReadPoint(reader),
                   .hash = {.index = reader.U64(), .value = reader.U32()},
-                  .verified = ReadTime(reader),
-                  .landmark = reader.U64(),
-                  .first = ReadPoint(reader),
-                  .promised = reader.U64()};
+                  .verified = ReadTime(reader)};
+  if (reader.AtEnd()) return head;  // Written by kvd 0.1.0.
+  head.landmark = reader.U64();
+  head.first = ReadPoint(reader);
+  head.promised = reader.U64();
   if (const auto names = reader.Bytes(); !names.empty()) head.corrupt = Split(names, ' ');
-  // A head written by kvd 0.3.0 ends here.
-  if (!reader.rest().empty()) {
-    Relations& relations = head.relations.emplace();
-    relations.sources = ReadSourceClusters(reader);
-    relations.seen.resize(reader.U8());
-    for (uint64_t& id : relations.seen) id = reader.U64();
-    relations.restore_setting = reader.U64();
-  }
+  if (reader.AtEnd()) return head;  // Written by kvd 0.2.0 or 0.3.0.
+  Relations& relations = head.relations.emplace();
+  relations.sources = ReadSourceClusters(reader);
+  relations.seen.resize(reader.U8());
+  for (uint64_t& id : relations.seen) id = reader.U64();
+  relations.restore_setting = reader.U64();
   return reader.ok() ? std::optional(head) : std::nullopt;
 }
 
@@ -182,8 +181,9 @@ std::optional<BaseManifest> BaseManifest::Decode(std::string_view bytes) {
   }
   manifest.hash = reader.U32();
   manifest.key_id = reader.Bytes();
-  manifest.ancestors = reader.Bytes();
-  manifest.landmark = reader.U64();
+  // kvd 0.1.0 wrote neither of these fields.
+  if (!reader.AtEnd()) manifest.ancestors = reader.Bytes();
+  if (!reader.AtEnd()) manifest.landmark = reader.U64();
   return reader.ok() ? std::optional(std::move(manifest)) : std::nullopt;
 }
 

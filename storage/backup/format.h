@@ -118,7 +118,7 @@ struct BackupHead {
   Index promised = 0;
   // Names of objects that look fine in a listing but were found corrupt. May be incomplete.
   std::vector<std::string> corrupt = {};
-  std::optional<Relations> relations = {};  // 0.3.0 ignores this field, and does not write it.
+  std::optional<Relations> relations = {};  // Unset if written before kvd 0.4.0.
 
   bool HasRetentionGap() const { return first.index > promised; }
   std::string Encode() const;

@@ -170,9 +170,7 @@ absl::StatusOr<Repository::HeadResult> Repository::ReadHead() const {
   const auto head = body.U64() == cluster_id_ ? BackupHead::Decode(body.rest()) : std::nullopt;
   if (!head) {
     return HeadResult{std::nullopt,
-                      CorruptObject(url,
-                                    "is corrupt, not a kvd object, or from another kvd release "
-                                    "(restore a backup from before 0.3.0 with kvd 0.3.0 first)")};
+                      CorruptObject(url, "is corrupt, not a kvd object, or from a newer release")};
   }
   const absl::Status authentic = keys_.Open(
       folder_ + plain, url,
@@ -209,11 +207,7 @@ absl::StatusOr<BaseManifest> Repository::ReadManifest(const Base& base) const {
   std::string bytes;
   RETURN_IF_ERROR(Get(name, AppendTo(bytes, kManifestBytesMax, name)));
   std::optional<BaseManifest> manifest = BaseManifest::Decode(bytes);
-  if (!manifest) {
-    return CorruptObject(UrlOf(name),
-                         "is not a valid manifest; if a release before 0.3.0 wrote it, restore it "
-                         "with kvd 0.3.0 first");
-  }
+  if (!manifest) return CorruptObject(UrlOf(name), "is not a valid manifest");
   return *std::move(manifest);
 }
 

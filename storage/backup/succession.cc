@@ -2,29 +2,10 @@
 
 #include <algorithm>
 
-#include "storage/snapshot/restore.h"
+#include "storage/backup/old_heads.h"
 
 namespace kv::backup {
 namespace {
-
-constexpr auto kBump = static_cast<Revision>(kRevisionBump);
-
-// Whether the last write or heartbeat of `old` is no later than the oldest state of `next`. If
-// `old` ran kvd 0.3.0, these timestamps are the only evidence that it stopped before `next`
-// started.
-bool EndsBefore(const ClusterBackup& old, const ClusterBackup& next) {
-  return old.head.last.time <= next.head.first.time;
-}
-
-// Guesses from the revisions whether `next` was restored from the last state of `old`, because kvd
-// 0.3.0 did not record a restore's source. A restore adds a multiple of kBump to the revision, so
-// the gap from the last revision of `old` to the first of `next` should be at or slightly above
-// such a multiple. If it is slightly below, `old` accepted more writes after the restored state.
-bool SeemsRestoredFromEnd(const ClusterBackup& old, const ClusterBackup& next) {
-  const Revision first = next.head.first.revision;
-  const Revision last = old.head.last.revision;
-  return last > 0 && first > last && first - last >= kBump && (first - last) % kBump < kBump / 2;
-}
 
 bool Continues(const ClusterBackup& next, const ClusterBackup& old) {
   if (IsSameCluster(next.id, old.id) || HasSeen(old, next.id)) return false;
@@ -33,7 +14,7 @@ bool Continues(const ClusterBackup& next, const ClusterBackup& old) {
   // typically a fresh installation that a restore has replaced.
   if (old.head.last.revision == 1 && HasSeen(next, old.id)) return true;
   const std::vector<SourceCluster> sources = next.head.relations.value_or(Relations()).sources;
-  if (sources.empty()) return SeemsRestoredFromEnd(old, next) && EndsBefore(old, next);
+  if (sources.empty()) return SeemsRestoredFromEnd(old, next);
   const auto source = std::ranges::find_if(
       sources, [&old](const SourceCluster& one) { return IsSameCluster(one.cluster_id, old.id); });
   // `next` must have been restored from `old` at its last revision, possibly through intermediate
@@ -73,8 +54,7 @@ bool MayHaveUsedSetting(const ClusterBackup& backup, std::span<const ClusterBack
                         uint64_t restore_setting) {
   if (restore_setting == 0) return false;
   if (backup.head.relations) return backup.head.relations->restore_setting == restore_setting;
-  // A revision above kBump indicates that the cluster was restored from a backup.
-  return backup.head.last.revision > kBump && FindSuccessor(backup, all) == 0;
+  return SeemsRestored(backup.head.last.revision) && FindSuccessor(backup, all) == 0;
 }
 
 }  // namespace kv::backup

@@ -31,8 +31,8 @@ std::vector<uint64_t> FindCandidates(std::span<const ClusterBackup> all);
 bool HasSeen(const ClusterBackup& backup, uint64_t other);
 
 // Whether the cluster may have run with the --restore-from value whose hash is `restore_setting`.
-// kvd 0.3.0 didn't record that value, so for its backups the answer is true if the cluster was
-// restored and has no successor.
+// If the head has no Relations, the answer is true if the cluster was restored and has no
+// successor.
 bool MayHaveUsedSetting(const ClusterBackup& backup, std::span<const ClusterBackup> all,
                         uint64_t restore_setting);
 

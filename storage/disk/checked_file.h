@@ -24,7 +24,7 @@ namespace kv {
 struct ExpectedFile {
   std::string name;
   uint64_t bytes = 0;
-  // Unset if RocksDB recorded no checksum, in which case only size and I/O errors are detected.
+  // Unset if kvd 0.1.0 wrote the file, in which case only size and I/O errors are detected.
   std::optional<uint32_t> crc32c = {};
   bool grows = false;  // If true, the file may be longer than `bytes`; the rest is unchecked.
 };

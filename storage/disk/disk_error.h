@@ -37,7 +37,7 @@ enum class DiskErrorType : uint8_t {
 // These functions classify an error where it enters kvd.
 DiskErrorType TypeOfErrno(int error);
 DiskErrorType TypeOfRocksError(const rocksdb::Status& status);
-// Classifies an error that kvd 0.3.0 recorded, which stored the message but no type.
+// Classifies an error from a `repairs` file of format 1, which has the message but no type.
 DiskErrorType TypeOfLegacyMessage(std::string_view text);
 // Whether Env::LockFile failed because the lock is already held, by this process or another one.
 bool IsLockedByOther(const rocksdb::Status& status);

@@ -16,13 +16,11 @@ namespace {
 constexpr std::string_view kWatermarkKind = "kvd floor";
 constexpr size_t kSlotBytes = 4096;
 constexpr size_t kRecordBytes = 16 + 3 * 4 + 8 * 8 + 4;  // Record framing plus 8 uint64 fields.
-// Format 1 is rejected, because its commit index could include entries that were later overwritten.
 constexpr uint32_t kWatermarkFormat = 2;
 
 // The file holds two copies of the watermark, called slots. The one with the higher sequence number
 // is current.
 struct Slot {
-  uint32_t format = 0;
   uint64_t sequence = 0;
   LogWatermark::Owner owner;
   LogWatermark::Mark mark;
@@ -41,7 +39,8 @@ absl::StatusOr<Slot> DecodeSlot(std::string_view bytes, std::string_view origin)
   slot.mark.commit = reader.U64();
   slot.mark.last.index = reader.U64();
   slot.mark.last.term = reader.U64();
-  slot.format = record.format;
+  // In format 1 (kvd 0.1.0), the commit index could include entries that were later overwritten.
+  if (record.format == 1) slot.mark.commit = 0;
   return slot;
 }
 
@@ -62,12 +61,6 @@ absl::StatusOr<Slot> ReadNewestSlot(rocksdb::Env* env, const std::string& path) 
     }  // Ignore other errors: they may come from a torn write, which leaves the other slot valid.
   }
   if (!newest) return DataLoss("{} is corrupt: checksum mismatch in both slots", path);
-  if (newest->format < kWatermarkFormat) {
-    return FailedPrecondition(
-        "{} was written by a release that is no longer supported; upgrade to kvd 0.3.0 first, "
-        "following its upgrade guide",
-        path);
-  }
   return *newest;
 }
 

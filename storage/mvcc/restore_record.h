@@ -50,7 +50,7 @@ struct RestoreRecord {
 
   std::string Encode() const;
   // Returns the record of `cluster_id`. Returns nullopt if the state is unreadable, the cluster was
-  // never restored, or kvd 0.3.0 restored it. That release copies the source cluster's record
+  // never restored, or a release before 0.4.0 restored it. Those copy the source cluster's record
   // unchanged, so a record with another cluster's ID is ignored.
   static std::optional<RestoreRecord> Read(const View& view, uint64_t cluster_id);
 };

@@ -5,7 +5,6 @@
 
 #include "base/entry.h"
 #include "base/status.h"
-#include "storage/disk/checked_file.h"
 
 namespace kv {
 namespace {
@@ -120,21 +119,6 @@ absl::Status TakeFile(InputFile& input, const ManifestEntry& file, rocksdb::Env*
   return CorruptSnapshotFile(
       input.path(), fmt::format("checksum mismatch in {}: got {:08x}, expected {:08x}", file.name,
                                 file_crc32c, file.crc32c));
-}
-
-// Rejects snapshots from unsupported old releases. They have cluster version 1, just like those of
-// kvd 0.3.0, and can be recognized only by files for which RocksDB recorded no checksum.
-absl::Status RequireFileChecksums(rocksdb::Env* env, const std::string& path,
-                                  const std::string& target, const SnapshotManifest& manifest) {
-  std::vector<std::string> names;
-  for (const ManifestEntry& file : manifest.files) names.push_back(file.name);
-  ASSIGN_OR_RETURN(const std::vector<ExpectedFile> files, ListExpectedFiles(env, target, names));
-  const auto is_checked = [](const ExpectedFile& file) { return file.crc32c.has_value(); };
-  if (std::ranges::all_of(files, is_checked)) return absl::OkStatus();
-  return FailedPrecondition(
-      "{} was written by a release that is no longer supported; restore it with kvd 0.3.0 first, "
-      "then save a new snapshot",
-      path);
 }
 
 }  // namespace
@@ -253,9 +237,6 @@ absl::StatusOr<SnapshotInfo> ReadSnapshotFile(rocksdb::Env* env, const std::stri
         progress(target.empty() ? "verifying the files" : "extracting", done, content_bytes));
   }
   if (target.empty()) return info;
-  if (info.header.cluster_version == 1) {
-    RETURN_IF_ERROR(RequireFileChecksums(env, path, target, info.header.manifest));
-  }
   RETURN_IF_ERROR(WriteFileAtomically(env, fmt::format("{}/{}", target, kManifestName),
                                       EncodeManifest(info.header.manifest)));
   return info;

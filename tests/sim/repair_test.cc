@@ -250,7 +250,7 @@ TEST_CASE("a member whose keys differ serves nothing after it loses the file of 
   CHECK_FALSE(FileExists(rotten.disk->env(), "/data/diverged").value());
 }
 
-TEST_CASE("the file of repairs stores the types of findings, and stays compatible with 0.3.0") {
+TEST_CASE("the file of repairs stores the types of findings, and reads format 1") {
   test::FaultDisk disk(test::DiskImage(), test::FaultDisk::Trace::kNone);
   REQUIRE(CreateDirectory(disk.env(), "/data").ok());
   const std::string path = "/data/repairs";

@@ -25,7 +25,7 @@ Outcome VerifyBackup(const ScratchArguments& arguments, ReplayJob& job) {
       WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) -> Outcome {
         const KvStore& state = replay.store();
         const absl::Status restorable =
-            CheckClusterVersion("the backup", state.cluster_version(), kMaxClusterVersion);
+            CheckCanApply("the backup", state.cluster_version(), kMaxClusterVersion);
         if (!restorable.ok()) return Fail(kError, Message(restorable));
         PrintResult(
             arguments,

@@ -118,7 +118,7 @@ Outcome ShowSnapshotStatus(const Arguments& arguments) {
       ReadSnapshotFile(rocksdb::Env::Default(), path, CheckSha256::kYes);
   if (!snapshot.ok()) return Fail(kError, Message(snapshot.status()));
   const absl::Status restorable =
-      CheckClusterVersion(path, snapshot->header.cluster_version, kMaxClusterVersion);
+      CheckCanApply(path, snapshot->header.cluster_version, kMaxClusterVersion);
   if (!restorable.ok()) Warn(Text(restorable));
   const SnapshotStatus status{.hash = snapshot->crc32c,
                               .revision = snapshot->header.revision,

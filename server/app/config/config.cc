@@ -442,7 +442,12 @@ absl::Status IgnoreAsEtcdDoes(const Flags& flags, const ConfigSources& sources,
     }
   }
   std::erase_if(settings, [&](const auto& each) {
-    if (!IsEtcdFlag(*FindFlag(flags, each.first), each.second.value)) return false;
+    const Flag& flag = *FindFlag(flags, each.first);
+    if (!IsEtcdFlag(flag, each.second.value)) return false;
+    const bool protects = flag.for_security || each.first.starts_with("listen-");
+    const auto in_file = effective.find(each.first);
+    if (protects && (in_file == effective.end() || in_file->second.value != each.second.value))
+      config.node.ignored_protection = each.second.origin;
     config.warnings.push_back(each.second.origin +
                               " is ignored when --config-file is set, as in etcd");
     return true;

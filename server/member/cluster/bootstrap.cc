@@ -221,7 +221,7 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
   request.mutable_client_urls()->Assign(options_.client_urls.begin(), options_.client_urls.end());
   request.set_version(options_.version);
   request.set_max_cluster_version(options_.max_cluster_version);
-  request.set_min_cluster_version(kOldestVersionToJoin);
+  request.set_min_cluster_version(kMinClusterVersion);
   request.set_token_hash(options_.token_hash);
   request.set_added(!discovery_);
   if (!discovery_) return request;

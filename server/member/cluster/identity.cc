@@ -12,9 +12,8 @@ namespace kv::cluster {
 namespace {
 
 constexpr char kKind[] = "identity";
-// Release 0.3.0 writes formats 1 and 2, which end after `published_urls`. It ignores the fields
-// that format 3 appends, so the file is still readable after a rollback. Likewise, 0.4.0 ignores
-// the field that format 4 appends.
+// Formats 1 and 2 (kvd 0.1.0 to 0.3.0) end after `published_urls`. Later formats only append
+// fields, which the previous release ignores, so the file is still readable after a rollback.
 constexpr uint32_t kNewestFormat = 4;
 
 void PutUrls(std::string& body, const std::vector<std::string>& urls) {

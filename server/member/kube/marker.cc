@@ -229,8 +229,7 @@ void ConfigMapMarker::Patch(const BootstrapMarker& marker, Storage storage, bool
     data["phase"] = marker.phase == BootstrapMarker::Phase::kFormed ? "formed" : "forming";
   }
   // persistentCluster records that the cluster was formed on persistent volumes. It holds the
-  // cluster ID rather than a boolean, because kvd 0.3.0 does not clear it when it writes another
-  // cluster into the marker.
+  // cluster ID rather than a boolean, so that it cannot apply to a later cluster in the marker.
   if (storage == Storage::kPersistent) data["persistentCluster"] = data["clusterId"];
   if (default_auth) data["defaultAuthCluster"] = data["clusterId"];
   if (!marker.superseded.empty()) {

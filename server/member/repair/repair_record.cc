@@ -6,13 +6,12 @@ namespace kv::repair {
 namespace {
 
 constexpr char kRepairRecordKind[] = "kvd repairs";
-// Format 2 appends each finding's DiskErrorType. kvd 0.3.0 ignores the extra bytes, so it can still
-// read the file.
+// Format 2 appends each finding's DiskErrorType, which kvd 0.3.0 and earlier did not store.
 constexpr uint32_t kTypedRepairFormat = 2;
 
 // Returns the path of a marker file whose existence duplicates RepairRecord::diverged, in case the
-// repair record is deleted or corrupt. An intact repair record takes precedence, because kvd 0.3.0
-// does not remove the marker after a repair.
+// repair record is deleted or corrupt. An intact repair record takes precedence, because the marker
+// may be left over from a finished repair.
 std::string DivergedFileBeside(const std::string& path) {
   return ParentDirectory(path) + "/diverged";
 }

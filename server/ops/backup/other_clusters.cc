@@ -7,7 +7,7 @@
 #include <limits>
 #include <utility>
 
-#include "storage/snapshot/restore.h"
+#include "storage/backup/old_heads.h"
 
 namespace kv::backup {
 namespace {
@@ -49,7 +49,7 @@ void OtherClusters::ReadHead(uint64_t id, const Keyring& keys, bool is_new) {
   const absl::StatusOr<Repository::HeadResult> found = repository.ReadHead();
   if (!found.ok() || !found->head) return;
   const ClusterBackup other{id, *found->head};
-  // kvd 0.3.0 doesn't record which clusters it has seen (`relations`), so a cluster that runs it
+  // A head without `relations` doesn't say which clusters its writer has seen, so that cluster
   // counts as concurrent if its backup is new or has advanced.
   const bool has_uploaded =
       is_new || (heads_.contains(id) && heads_.at(id).last != other.head.last);
@@ -69,10 +69,8 @@ Relations OtherClusters::Update(Relations relations) const {
   const auto restore = RestoreRecord::Read(parts_.kv_store.Latest(), own);
   if (restore) relations.sources = restore->sources;
   // Record --restore-from as used only if this cluster was restored; otherwise the flag is meant
-  // for a future restore. A cluster restored by 0.3.0 has no restore record, but is recognizable by
-  // its revision bump.
-  const bool was_restored =
-      restore || parts_.kv_store.Latest().revision() > static_cast<Revision>(kRevisionBump);
+  // for a future restore.
+  const bool was_restored = restore || SeemsRestored(parts_.kv_store.Latest().revision());
   if (was_restored && parts_.options.restore_setting != 0) {
     relations.restore_setting = parts_.options.restore_setting;
   }

@@ -54,8 +54,8 @@ SnapshotExtractor ReadRepository(Planner& planner, ReplayOptions options) {
     }
     options.directory = target + ".replay";
     ASSIGN_OR_RETURN(const std::unique_ptr<Replay> replay, Replay::Run(planner, options));
-    RETURN_IF_ERROR(CheckClusterVersion("the backup", replay->store().cluster_version(),
-                                        options.max_cluster_version));
+    RETURN_IF_ERROR(CheckCanApply("the backup", replay->store().cluster_version(),
+                                  options.max_cluster_version));
     ASSIGN_OR_RETURN(const KvBackend::SnapshotCopy copied, replay->backend().Copy(target));
     info.header.cluster_version = copied.cluster_version;
     info.header.revision = copied.head.revision;
@@ -74,7 +74,7 @@ SnapshotExtractor WithVersionCheck(SnapshotExtractor read, uint32_t newest) {
   return
       [read = std::move(read), newest](const std::string& target) -> absl::StatusOr<SnapshotInfo> {
         ASSIGN_OR_RETURN(SnapshotInfo info, read(target));
-        RETURN_IF_ERROR(CheckClusterVersion("the backup", info.header.cluster_version, newest));
+        RETURN_IF_ERROR(CheckCanApply("the backup", info.header.cluster_version, newest));
         return info;
       };
 }

@@ -241,7 +241,8 @@ std::string PeerPort::CheckIdentity(const pb::Handshake& theirs, Index acknowled
   if (theirs.max_cluster_version() < self_.min_cluster_version) {
     return fmt::format(
         "incompatible versions: {} runs kvd {}, which supports cluster versions up to {}, but {} "
-        "requires at least {}; upgrade all members one minor release at a time",
+        "requires at least {}; a rolling upgrade cannot skip a release, so stop all members, "
+        "install the newer release on each, and start them again",
         theirs.name(), theirs.version(), theirs.max_cluster_version(), self_.name,
         self_.min_cluster_version);
   }

@@ -39,7 +39,7 @@ std::vector<std::string> KeysOfLease(const KvStore& store, int64_t lease);  // I
 
 class MachineFixture {
  public:
-  static constexpr uint32_t kVersion = 4;  // The newest that the machine supports.
+  static constexpr uint32_t kVersion = 5;  // The newest that the machine supports.
 
   // Creates a machine at entry 1 with one voter.
   explicit MachineFixture(size_t record_cache_bytes = size_t{1} << 20,

@@ -336,6 +336,33 @@ TEST_CASE("STATE names a supported version while a member replays a log through 
         kMinClusterVersion);
 }
 
+TEST_CASE("STATE may have the single digit that 0.1.0 writes") {
+  MachineFixture fixture;
+  fixture.Close();
+  std::ofstream(fixture.path() + "/STATE") << "state-000001 2\n";
+  CHECK(StateDirectory::ReadClusterVersion(fixture.options().env, fixture.path()).value_or(0) == 2);
+}
+
+TEST_CASE("a state of 0.1.0 or 0.2.0 counts as a copy after the upgrade, but a new one does not") {
+  MachineFixture fixture;
+  const auto raise_to = [&fixture](uint32_t to) {
+    kvd::internal::ClusterVersion version;
+    version.set_version(to);
+    REQUIRE(fixture.Do(CLUSTER_VERSION, version).status.ok());
+  };
+  bool is_old = true;
+  SECTION("0.1.0") { REQUIRE(fixture.Do(PUT, PutOf("a", "1")).status.ok()); }
+  SECTION("0.2.0") { raise_to(2); }
+  SECTION("a new cluster") { is_old = false; }
+  SECTION("0.3.0") {
+    raise_to(3);
+    REQUIRE(fixture.Do(PUT, PutOf("a", "1")).status.ok());
+    is_old = false;
+  }
+  raise_to(kMinClusterVersion);
+  CHECK(fixture.store().Latest().GetMetadata(kSourcesRow).value().has_value() == is_old);
+}
+
 TEST_CASE("STATE names the cluster version, however the state has reached it") {
   const uint32_t next = kMinClusterVersion + 1;
   const auto named = [](const MachineFixture& fixture) {

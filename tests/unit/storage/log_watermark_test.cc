@@ -76,7 +76,7 @@ LogStore::Contents Contents(HardState hard_state, Position base, const LogUpdate
   return contents;
 }
 
-TEST_CASE("the commit index survives a restart") {
+TEST_CASE("the commit index survives a restart, unless 0.1.0 has written it") {
   FaultDisk disk;
   {
     LogWithWatermark log(disk);
@@ -86,6 +86,14 @@ TEST_CASE("the commit index survives a restart") {
   }
   LogWithWatermark log(disk);
   CHECK(log.OpenWatermark()->mark().commit == 2);
+
+  std::string file = ReadFile(disk.env(), "/log/FLOOR").value().value();
+  const size_t bytes = RecordBytes(file);
+  Record newest = DecodeRecord(file.substr(4096, bytes), "kvd floor", "").value();
+  newest.format = 1;
+  file.replace(4096, bytes, EncodeRecord(newest));
+  REQUIRE(WriteFileAtomically(disk.env(), "/log/FLOOR", file).ok());
+  CHECK(log.OpenWatermark()->mark() == LogWatermark::Mark{.term = 2, .commit = 0, .last = {3, 2}});
 }
 
 TEST_CASE("the floor rises with the durable log, never above it") {

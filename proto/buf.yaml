@@ -5,12 +5,4 @@ lint:
   ignore: [etcd, grpc, internal, otlp]
 breaking:
   use: [FILE]
-  # 0.3.0 had no language options. Remove these exceptions once it is no longer the last release.
-  except:
-    - FILE_SAME_CSHARP_NAMESPACE
-    - FILE_SAME_GO_PACKAGE
-    - FILE_SAME_JAVA_MULTIPLE_FILES
-    - FILE_SAME_JAVA_OUTER_CLASSNAME
-    - FILE_SAME_JAVA_PACKAGE
-    - FILE_SAME_OBJC_CLASS_PREFIX
   ignore: [etcd, grpc, internal, otlp]

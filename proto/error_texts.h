@@ -1,5 +1,5 @@
 // Error message fragments that clients match to recognize corrupt members and quota errors.
-// Clients from 0.3.0 match them too, so they cannot be reworded.
+// Released clients match them too, so they cannot be reworded.
 #pragma once
 
 namespace kv {

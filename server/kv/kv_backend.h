@@ -87,7 +87,7 @@ class KvBackend {
     Revision compacted = 0;
     // Hashes the two revisions above, the leases and their keys, the users and the quotas. May
     // block on disk I/O.
-    std::function<absl::StatusOr<uint32_t>()> hash = [] { return 0U; };
+    std::function<absl::StatusOr<uint32_t>()> hash;
   };
   // Returns the state at `index`, which must be the last applied entry or the last STATE_CHECK.
   absl::StatusOr<CheckedState> StateAt(Index index) const;

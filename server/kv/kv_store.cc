@@ -20,10 +20,7 @@ absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& c
 
 KvStore::KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
                  std::shared_ptr<StateCorruption> findings)
-    : corruption_(std::move(findings)),
-      cluster_version_at_open_(metadata.cluster_version),
-      mvcc_(std::move(map)),
-      metadata_(std::move(metadata)) {}
+    : corruption_(std::move(findings)), mvcc_(std::move(map)), metadata_(std::move(metadata)) {}
 
 std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvStore::RangeFromCache(
     const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const {

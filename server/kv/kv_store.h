@@ -106,7 +106,6 @@ class KvStore {
 
   raft::Members members() const;
   uint32_t cluster_version() const;
-  uint32_t cluster_version_at_open() const { return cluster_version_at_open_; }
   std::shared_ptr<const MaintenanceState> maintenance() const;  // Never null.
   // Returns the clusters that this cluster has replaced, encoded by server/member/cluster. Reads
   // the disk, and returns an empty string if that fails.
@@ -157,7 +156,6 @@ class KvStore {
   std::shared_ptr<Mvcc> Replace(std::shared_ptr<Mvcc> map, StateMetadata next);
 
   const std::shared_ptr<StateCorruption> corruption_;  // May be null.
-  const uint32_t cluster_version_at_open_;
   Recorder record_;
   std::atomic<Index> applying_ = 0;
 

@@ -97,7 +97,7 @@ class LeaseManager {
   void Renew(std::vector<int64_t> ids, absl::Duration timeout, Done done,
              std::optional<LeaseClient> client = {});
   // Like Renew, but only returns the remaining times. Because IDs can be reused, a lease that was
-  // granted after the log index `as_of` counts as missing, unless the leader runs kvd 0.3.0.
+  // granted after the log index `as_of` counts as missing.
   void TimeLeft(std::vector<int64_t> ids, Index as_of, absl::Duration timeout, Done done);
   // Returns the ids of all leases, ordered by their remaining time. Followers don't track
   // deadlines, so they use the time that was left at each lease's last checkpoint.

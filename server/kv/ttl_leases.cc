@@ -92,8 +92,7 @@ std::string EncodeTtlPuts() {
 }
 
 bool HasTtlPuts(const CommandView& command) {
-  // kvd 0.3.0 ignores ttl_puts. To keep members from diverging, the flag counts only if the
-  // command's min_version is high enough that 0.3.0 rejects the whole command.
+  // Below kTtlLeaseVersion, the field ttl_puts has no meaning.
   return command.ttl_puts && command.min_version >= kTtlLeaseVersion &&
          command.kind == kvd::internal::TXN;
 }

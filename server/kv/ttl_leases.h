@@ -48,7 +48,7 @@ inline constexpr std::string_view kTtlLeaseOwner = "(keys with a TTL)";
 inline constexpr uint64_t kTtlRevisionBytes = uint64_t{1} << 20;
 
 // The first overload only checks whether the ID is in the range reserved for TTL leases. An
-// ordinary lease created by kvd 0.3.0 or etcd may have such an ID too, so use the second overload
+// ordinary lease from etcd or older data may have such an ID too, so use the second overload
 // to decide how to treat an existing lease.
 bool IsTtlLease(int64_t id);
 bool IsTtlLease(const Lease& lease);

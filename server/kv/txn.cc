@@ -504,8 +504,7 @@ WorkLimits LimitsOf(const CommandView& command) {
   return {.keys = is_large ? kLargeDeletionKeysMax : kCommandKeysMax};
 }
 
-std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version) {
-  if (cluster_version < kWorkLimitsVersion) return "";
+std::string EncodeLimits(const WorkLimits& limits) {
   kvd::internal::Command suffix;
   suffix.set_min_version(kWorkLimitsVersion);
   suffix.set_keys_max(static_cast<uint64_t>(limits.keys));

@@ -59,10 +59,8 @@ struct WorkLimits {
   std::optional<uint64_t> deletion_bytes = {};
 };
 WorkLimits LimitsOf(const CommandView& command);
-// Returns bytes to append to an encoded Command to set its `limits`. Returns an empty string if
-// `cluster_version` is below kWorkLimitsVersion (for example, while the leader still runs kvd
-// 0.3.0), because such a cluster would reject a command that carries limits.
-std::string EncodeLimits(const WorkLimits& limits, uint32_t cluster_version);
+// Returns bytes to append to an encoded Command to set its `limits`.
+std::string EncodeLimits(const WorkLimits& limits);
 
 // These functions apply a command to the batch; call Batch::Finish afterwards. They build a
 // response only if `wants_reply` is set. If the response is too large, the command still takes

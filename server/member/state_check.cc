@@ -22,15 +22,11 @@ constexpr absl::Duration kCatchUpTimeout = absl::Seconds(1);
 constexpr absl::Duration kProposalTimeout = absl::Seconds(10);
 // The pause after a check is at least kPauseFactor * hashing time, so hashing uses about 5%.
 constexpr int kPauseFactor = 20;
-// From this cluster version on, every member serves kStateVerdictCall.
-constexpr uint32_t kVerdictCallVersion = 4;
 
-// Two hashes are comparable if they were taken at the same log index (or, if they have no index, at
-// the same revision) and report the same compacted revision.
+// Two hashes are comparable if they were taken at the same log index and report the same compacted
+// revision.
 bool AreComparable(const StateHash& one, const StateHash& other) {
-  const bool same_moment =
-      one.index() == other.index() && (one.index() != 0 || one.revision() == other.revision());
-  return same_moment && one.compacted() == other.compacted();
+  return one.index() == other.index() && one.compacted() == other.compacted();
 }
 
 bool Agree(const StateHash& one, const StateHash& other) {
@@ -140,30 +136,26 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   }
   // The leader also uses this RPC to deliver its verdict on an earlier hash.
   if (message.has_outvoted() || message.has_confirmed()) {
-    VerifyVerdict(request);
+    FetchVerdict();
     return caller.Answer(std::string());
   }
   auto answer = [caller = std::move(caller)](const absl::StatusOr<StateHash>& hash) mutable {
     hash.ok() ? caller.Answer(hash->SerializeAsString()) : caller.Answer(hash.status());
   };
-  const Revision revision = message.revision();
   const Index index = message.index();
-  if (revision <= machine_.store().applied_state().revision && index <= machine_.applied().index)
-    return Hash(revision, index, std::move(answer));
+  if (index <= machine_.applied().index) return Hash(index, std::move(answer));
   // This member is behind. Catch up with a linearizable read, then hash.
   replica_.Read(kCatchUpTimeout,
                 OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
-                  Hash(revision, index, std::move(answer));
+                  Hash(index, std::move(answer));
                 }));
 }
 
-void StateCheck::Hash(Revision revision, Index index,
-                      absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
+void StateCheck::Hash(Index index, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
   const std::weak_ptr<const Database> state = machine_.backend().database();
   if (machine_.health() != raft::Health::kHealthy) return std::move(done)(CorruptMemberError());
   // `rest` is the state other than the keys (leases, users and quotas), which has no MVCC history.
-  const auto rest = index != 0 ? machine_.backend().StateAt(index)
-                               : KvBackend::CheckedState{.revision = revision};
+  const auto rest = machine_.backend().StateAt(index);
   const absl::StatusOr<View> view =
       rest.ok() ? machine_.store().mvcc()->At(rest->revision) : rest.status();
   if (!view.ok()) return std::move(done)(view.status());
@@ -178,10 +170,10 @@ void StateCheck::Hash(Revision revision, Index index,
     hash.set_version(version);
     hash.set_index(index);
     // Hashes that report different compacted revisions are never compared, which would let a member
-    // with a wrong compacted revision escape the check. So when hashing at an index, report that
-    // revision only if a compaction has happened since.
+    // with a wrong compacted revision escape the check. So report that revision only if a
+    // compaction has happened since `index`.
     const Revision compacted = view->applied_state().compacted;
-    if (index == 0 || compacted != rest->compacted) hash.set_compacted(compacted);
+    if (compacted != rest->compacted) hash.set_compacted(compacted);
     ByteReader reader(row ? std::string_view(*row) : "");
     while (reader.ok() && !reader.AtEnd()) hash.add_sources(reader.U64());
     return hash;
@@ -233,8 +225,8 @@ Task<absl::Duration> StateCheck::Compare() {
       index = result.position.index;
     }
     const absl::Duration begun = context_.runtime.Uptime();
-    const auto own = co_await Await<absl::StatusOr<StateHash>>(
-        [&](auto done) { Hash(/*revision=*/0, index, std::move(done)); });
+    const auto own =
+        co_await Await<absl::StatusOr<StateHash>>([&](auto done) { Hash(index, std::move(done)); });
     const absl::Duration took = context_.runtime.Uptime() - begun;
     // ABORTED means that the state has moved past `index`, so retry with a STATE_CHECK entry.
     if (absl::IsAborted(own.status()) && !log_grew_) {
@@ -251,7 +243,6 @@ Task<absl::Duration> StateCheck::Compare() {
     std::ranges::sort(ids, {},
                       [&](MemberId id) { return std::pair(IsStandby(round.members, id), id); });
     kvd::internal::StateHashRequest request;
-    request.set_revision(round.revision);
     request.set_index(index);
     for (const MemberId id : ids) {
       request.set_to_member_id(id);
@@ -356,18 +347,15 @@ void StateCheck::SendVerdict(const Round& round, MemberId member, Verdict verdic
   }
 }
 
-// Any peer could have sent the verdict `claimed`, so this asks the leader for the real one and acts
-// on the answer.
-void StateCheck::VerifyVerdict(const std::string& claimed) {
+// Any peer could have announced a verdict, so this asks the leader for the real one and acts on the
+// answer.
+void StateCheck::FetchVerdict() {
   const MemberId leader = replica_.leader();
   const std::optional<MemberRecord> record = RecordOf(replica_.Status().core.members, leader);
   if (!record || leader == replica_.id()) return;
-  const auto answered = [this, claimed](const absl::StatusOr<std::string>& answer) {
-    // A leader that runs release 0.3.0 doesn't serve this RPC. So while the cluster version still
-    // allows such a leader, fall back to the claimed verdict if the RPC fails.
-    if (!answer.ok() && machine_.cluster_version() >= kVerdictCallVersion) return;
+  const auto answered = [this](const absl::StatusOr<std::string>& answer) {
     kvd::internal::StateHashRequest verdict;
-    if (!ParseFromPeer(answer.value_or(claimed), verdict)) return;
+    if (!answer.ok() || !ParseFromPeer(*answer, verdict)) return;
     if (verdict.has_outvoted()) OnVerdict(verdict.outvoted(), Verdict::kOutvoted);
     if (verdict.has_confirmed()) OnVerdict(verdict.confirmed(), Verdict::kConfirmed);
   };

@@ -36,9 +36,9 @@ inline constexpr char kStateHashCall[] = "state-hash";
 // in which `to_member_id` identifies the member.
 inline constexpr char kStateVerdictCall[] = "state-verdict";
 
-// One member's hash of its keys and their history up to `revision`. If `index` is not 0, the hash
-// also covers the leases, users and quotas at that log index, and `compacted` is set only if the
-// history has been compacted since then.
+// One member's hash of its keys and their history up to `revision`, and of its leases, users and
+// quotas at the log index `index`. `compacted` is set only if the history has been compacted since
+// then.
 using StateHash = kvd::internal::StateHashResponse;
 
 // Returns the members whose hash differs from the best-supported one. A hash is best supported if
@@ -68,10 +68,8 @@ class StateCheck {
   };
 
   void Serve(const std::string& request, absl::Duration timeout, PeerCompletion caller);
-  // Hashes the state at log index `index`, or only the keys at `revision` if `index` is 0. (A 0.3.0
-  // leader sends index 0 at cluster version 1.) Calls `done` on the node's loop.
-  void Hash(Revision revision, Index index,
-            absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
+  // Hashes the state at log index `index`, and calls `done` on the node's loop.
+  void Hash(Index index, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done);
   Task<> Run();
   Task<absl::Duration> Compare();
   // Proposes a STATE_CHECK entry. With `mismatch`, the entry also records that the members differ.
@@ -80,7 +78,7 @@ class StateCheck {
   void ConfirmSources(const Round& round);
   enum class Verdict { kOutvoted, kConfirmed };
   void SendVerdict(const Round& round, MemberId member, Verdict verdict);
-  void VerifyVerdict(const std::string& claimed);
+  void FetchVerdict();
   void ServeVerdict(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   void OnVerdict(const StateHash& hash, Verdict verdict);
   void RaiseCorruptAlarm(MemberId member);

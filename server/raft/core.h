@@ -54,9 +54,6 @@ struct Options {
   // After a restart, a member listens for a leader for this many ticks before it campaigns (RULE
   // 90). With 0, it waits for an ordinary election timeout.
   int startup_ticks = 0;
-  // Whether a restarted member declines to vote until startup_ticks have passed. This is needed
-  // only while the leader may be running kvd 0.3.0, whose lease-based reads rely on it (RULE 89).
-  bool withhold_votes_at_startup = false;
   // How long the leader delays announcing a new commit index, so that the next append can carry it.
   // There is no delay if a follower forwarded the command or a read, because that follower has a
   // client waiting.
@@ -389,7 +386,6 @@ class Core {
   bool HasLiveLeader() const;
   bool IsSyncingVote() const;
   bool IsStartingUp() const;
-  bool WithholdsVote() const;
   bool IsUpToDate(Position last) const;
   bool Outranks(MemberId rival, Position last) const;
   bool NotifyIfRemoved(MemberId from);

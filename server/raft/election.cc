@@ -73,14 +73,12 @@ bool Core::MayCampaign() const {
 
 bool Core::HasLiveLeader() const {
   if (IsLeader()) return true;  // A leader without a quorum would have stepped down.
-  return WithholdsVote() || (leader_ != 0 && election_elapsed_ < options_.election_ticks);
+  return leader_ != 0 && election_elapsed_ < options_.election_ticks;
 }
 
 // Whether this member has just restarted and is still listening for a leader before it campaigns. A
 // sole voter skips that wait, because no other member can be the leader.
 bool Core::IsStartingUp() const { return startup_ticks_ > 0 && !log_.members().IsSoleVoter(self_); }
-
-bool Core::WithholdsVote() const { return options_.withhold_votes_at_startup && IsStartingUp(); }
 
 bool Core::IsUpToDate(Position last) const {
   const Position own = log_.last();
@@ -205,8 +203,6 @@ void Core::On(MemberId from, const PreVoteReply& reply) {
 
 void Core::On(MemberId from, const VoteRequest& request) {
   if (NotifyIfRemoved(from)) return;
-  // Repeat HandleNewerTerm's check, because that function is skipped for current-term requests.
-  if (request.cause != CampaignCause::kTransfer && WithholdsVote()) return;
   const bool can_vote = hard_state_.vote == from || (hard_state_.vote == 0 && leader_ == 0);
   if (!can_vote) COVER("raft.deny_second_vote");
   if (!can_vote || !IsUpToDate(request.last)) {

@@ -28,10 +28,6 @@ class VerifyResponse;
 
 namespace kv {
 
-// kProposeCall is the legacy form of kProposeInTermCall, without a term in the request. It is
-// served only because 0.3.0 members keep sending it until they have applied the entry that raises
-// the cluster version above 1.
-inline constexpr char kProposeCall[] = "propose";
 inline constexpr char kProposeInTermCall[] = "propose-in-term";
 inline constexpr char kChangeMembersCall[] = "change-members";
 inline constexpr char kVerifyCall[] = "verify";
@@ -95,7 +91,7 @@ std::optional<MembersResult> DecodeResult(const kvd::internal::ChangeMembersResp
 
 // The values of one member's --max-voters and --standby-learners flags.
 struct VoterLimit {
-  size_t max_voters = 0;  // 0 if the member has not published its flags. Version 0.3.0 never does.
+  size_t max_voters = 0;  // 0 if the member has not published its flags yet.
   bool standbys = false;
   friend bool operator==(const VoterLimit&, const VoterLimit&) = default;
 };

@@ -102,9 +102,6 @@ struct Encoder {
     pb::Heartbeat* to = out->mutable_heartbeat();
     to->set_commit(message.commit);
     to->set_round(message.round);
-    // Otherwise a 0.3.0 follower would grant the leader a lease, and so withhold its vote in a
-    // failover.
-    to->set_no_lease(true);
     to->set_leader_commit(message.leader_commit);
     to->set_replicated(message.replicated);
     to->set_repair(static_cast<uint32_t>(message.repair));

@@ -122,7 +122,7 @@ void Proposals::Serve(pb::ProposeRequest& request, PeerCompletion caller, Inflig
                       .deadline = loop_.Now() + DecodeTimeout(forwarded.deadline_ms()),
                       .leader_only = true,
                       .term = request.term(),
-                      .origin = request.term() == 0 ? 0 : request.header().from_member_id()};
+                      .origin = request.header().from_member_id()};
     proposal.completion = Completion<ProposalResult>(
         [responder, offset](ProposalResult result) {
           responder->Answer(offset, std::move(result));

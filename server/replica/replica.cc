@@ -24,12 +24,6 @@ constexpr size_t kReadsMax = 100'000;  // The limit on pending reads.
 constexpr absl::Duration kRaiseVersionTimeout = absl::Seconds(10);
 // How long a restarted member listens for a leader before it campaigns (raft::Options).
 constexpr absl::Duration kStartupDelay = absl::Milliseconds(600);
-// The highest cluster version that kvd 0.3.0 supports. With --lease-reads, a 0.3.0 leader serves
-// reads for 300 ms after a quorum has acknowledged a heartbeat, because those voters have promised
-// not to elect anyone else. Later releases make no such promise, but this member may have made one
-// as 0.3.0, just before it restarted. So until the cluster version is higher than this, a restarted
-// member withholds its vote for kStartupDelay, which is twice the lease to allow for clock drift.
-constexpr uint32_t kLastLeaseReadsVersion = 3;
 // How long the leader delays announcing a commit index, so that the next append can carry it. A
 // sequential client sends its next command within 1 ms, so followers wake once per command, not
 // twice.
@@ -40,7 +34,7 @@ constexpr absl::Duration kReadRoundDelay = absl::Milliseconds(5);
 // An idle leader skips every other heartbeat, because heartbeats use most of an idle cluster's CPU.
 constexpr int kIdleHeartbeatTicks = 2;
 
-ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machine) {
+ReplicaOptions WithRaftOptions(ReplicaOptions options) {
   options.raft.commit_notice_delay = absl::ToInt64Nanoseconds(kCommitNoticeDelay);
   options.raft.read_round_delay = absl::ToInt64Nanoseconds(kReadRoundDelay);
   // Slow down idle heartbeats only if five of them still fit into an election timeout.
@@ -49,7 +43,6 @@ ReplicaOptions WithRaftOptions(ReplicaOptions options, const StateMachine& machi
   // Add one tick to the startup wait, because the first tick may fire immediately.
   options.raft.startup_ticks =
       1 + static_cast<int>(absl::Ceil(kStartupDelay, options.tick) / options.tick);
-  options.raft.withhold_votes_at_startup = machine.cluster_version() <= kLastLeaseReadsVersion;
   return options;
 }
 
@@ -74,7 +67,7 @@ std::string_view Describe(ReplicaError error) {
 }
 
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
-    : options_(WithRaftOptions(std::move(options), *parts.machine)),
+    : options_(WithRaftOptions(std::move(options))),
       self_(std::move(self)),
       parts_(std::move(parts)),
       core_(self_.member_id, options_.raft, std::move(stored), parts_.runtime->Random()),
@@ -198,12 +191,10 @@ void Replica::ServeCall(const char* method, auto serve) {
 }
 
 void Replica::ServeCalls() {
-  for (const char* method : {kProposeCall, kProposeInTermCall}) {
-    ServeCall<pb::ProposeRequest>(method, [this](auto& request, PeerCompletion caller) {
-      loop_->AssertCurrent();
-      proposals_->Serve(request, std::move(caller), inflight_proposals_);
-    });
-  }
+  ServeCall<pb::ProposeRequest>(kProposeInTermCall, [this](auto& request, PeerCompletion caller) {
+    loop_->AssertCurrent();
+    proposals_->Serve(request, std::move(caller), inflight_proposals_);
+  });
   ServeCall<pb::ChangeMembersRequest>(kChangeMembersCall,
                                       [this](auto& request, PeerCompletion caller) {
                                         loop_->AssertCurrent();

@@ -52,8 +52,7 @@ inline absl::Status CorruptMemberError() {
 }
 
 // From this cluster version on, a member may apply committed entries before its own log has synced
-// them. Doing so at version 1 would break a rollback to kvd 0.3.0, which at that version treats a
-// state machine that is ahead of the log as corrupt.
+// them. At version 1, a stored state that is ahead of its log means that the log is corrupt.
 inline constexpr uint32_t kApplyAheadVersion = 2;
 
 struct Committed {

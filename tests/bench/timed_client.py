@@ -63,7 +63,6 @@ def await_leader(servers, among=range(3)):
 
 
 def await_ready(servers):
-    """A baseline of 0.3.0 tolerates a sick member only after its machine version has risen."""
     if servers.production:
         servers.await_serving()
     await_condition("all members to serve", lambda: all(Client(servers, n).put().ok for n in range(3)))

@@ -58,23 +58,17 @@ TEST_CASE("a cluster that restarts as a whole has a leader within the election t
   story.CheckHistory();
 }
 
-TEST_CASE("a restarted member withholds its vote only while the cluster may have a 0.3.0 leader") {
-  const uint32_t version = GENERATE(3U, 4U);
-  CAPTURE(version);
-  Story story(3, 7, [version](ClusterOptions& options) {
-    options.real_links = true;
-    options.max_cluster_version = version;
-  });
+TEST_CASE("a restarted member votes without waiting for its startup delay") {
+  Story story(3, 7, [](ClusterOptions& options) { options.real_links = true; });
   Host& old = story.Leader();
   Host& voter = story.Follower();
   story.RunFor(2 * kSecond);
-  REQUIRE(voter.machine().cluster_version() == version);
   story.cluster().Crash(old);
   story.cluster().Crash(voter);
   const Time begun = story.cluster().scheduler().now();
   story.cluster().Start(voter);
   story.AwaitOtherLeader(old);
-  CHECK((story.cluster().scheduler().now() - begun >= 600 * kMillisecond) == (version == 3));
+  CHECK(story.cluster().scheduler().now() - begun < 600 * kMillisecond);
 }
 
 TEST_CASE("a minority behind a rejecting firewall does not depose the leader") {

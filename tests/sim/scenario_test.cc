@@ -754,70 +754,19 @@ TEST_CASE("a small disk stops writes only while the quorum needs it, and raises 
   story.CheckHistory();
 }
 
-TEST_CASE("disk alarms of 0.3.0 clear despite a quota, even for a member that is down") {
-  Story story(3, 7, [](ClusterOptions& options) { options.max_cluster_version = 3; });
+TEST_CASE("an alarm for an exceeded quota outlasts a higher quota and a restart") {
+  Story story(3, 7, TinyLog);
   Cluster& cluster = story.cluster();
+  story.PutMany(story.Leader(), 300);
+  Host& bounded = story.Leader();
+  cluster.SetQuota(bounded, 1);
   story.RunFor(2 * kSecond);
-  Host& leader = story.Leader();
-  Host& down = story.Follower();
-  REQUIRE(Story::IsDone(story.Put(leader, "k", std::string(900, 'x'))));
-  for (Host& host : cluster.hosts()) {
-    cluster.SetQuota(host, 1'000'000);
-    cluster.SetDiskSize(host, 1000);
-  }
+  cluster.SetQuota(bounded, 1'000'000);
+  Host& restarted = story.Follower();
+  cluster.Crash(restarted);
+  cluster.Start(restarted);
   story.RunFor(10 * kSecond);
-  REQUIRE(leader.store().maintenance()->alarms().empty());
-  for (Host& host : cluster.hosts()) {  // This is what 0.3.0 did.
-    Request raise{.kind = Kind::kAlarm};
-    raise.alarm = {.type = Alarm::Type::kNoSpace, .member = host.id};
-    REQUIRE(Story::IsDone(story.Outcome(story.Ask(leader, raise))));
-  }
-  cluster.Crash(down);
-  story.RunFor(10 * kSecond);
-  REQUIRE(leader.store().maintenance()->alarms().size() == 3);
-  for (Host& host : cluster.hosts()) {
-    if (host.up()) cluster.SetDiskSize(host, 1'000'000);
-  }
-  story.RunFor(10 * kSecond);
-  CHECK(leader.store().maintenance()->alarms().empty());
-}
-
-TEST_CASE("a restart clears an alarm below the quota only if 0.3.0 may have raised it") {
-  for (const uint32_t version : {3U, 4U}) {
-    Story story(3, 7, [version](ClusterOptions& options) {
-      options.max_cluster_version = version;
-      TinyLog(options);
-    });
-    Cluster& cluster = story.cluster();
-    story.RunFor(10 * kSecond);          // At version 3, the first start clears alarms as well.
-    story.PutMany(story.Leader(), 300);  // Flushes the state, and the cluster version with it.
-    Host& bounded = story.Leader();
-    cluster.SetQuota(bounded, 1);
-    story.RunFor(2 * kSecond);
-    cluster.SetQuota(bounded, 1'000'000);
-    story.RunFor(10 * kSecond);
-    REQUIRE(bounded.store().maintenance()->alarms().size() == 1);
-    Host& restarted = story.Follower();
-    cluster.Crash(restarted);
-    cluster.Start(restarted);
-    story.RunFor(10 * kSecond);
-    CHECK(bounded.store().maintenance()->alarms().empty() == (version == 3));
-  }
-}
-
-TEST_CASE("a new cluster keeps an alarm that is raised in its first seconds") {
-  // On a slow network, the members know their leader well before they know the cluster version.
-  Story story(3, 7, [](ClusterOptions& options) {
-    options.max_cluster_version = 4;
-    options.wire.delay.least = 80 * kMillisecond;
-  });
-  Host& leader = story.Leader();
-  story.cluster().SetQuota(leader, 1'000'000);
-  Request raise{.kind = Kind::kAlarm};
-  raise.alarm = {.type = Alarm::Type::kNoSpace, .member = leader.id};
-  REQUIRE(Story::IsDone(story.Outcome(story.Ask(leader, raise))));
-  story.RunFor(10 * kSecond);
-  CHECK(leader.store().maintenance()->alarms().size() == 1);
+  CHECK(bounded.store().maintenance()->alarms().size() == 1);
 }
 
 TEST_CASE("a majority of small disks stops all writes until there is space again") {

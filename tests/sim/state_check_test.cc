@@ -76,15 +76,14 @@ void ForgeVerdict(Story& story, Host& forger, const Host& victim) {
   };
   kvd::internal::StateHashRequest request;
   request.set_to_member_id(victim.id);
-  request.set_revision(victim.store().applied_state().revision);
+  request.set_index(victim.store().applied().index);
   const std::string hash = call(request);
   REQUIRE(request.mutable_outvoted()->ParseFromString(hash));
   call(request);
 }
 
 TEST_CASE("a verdict that the leader did not issue stops no member") {
-  const uint32_t version = GENERATE(3U, kMaxClusterVersion);
-  Story story(3, 7, [version](ClusterOptions& options) { options.max_cluster_version = version; });
+  Story story(3, 7);
   REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
   story.AwaitAllCaughtUp();
   Host& forger = story.Follower(0);
@@ -96,9 +95,8 @@ TEST_CASE("a verdict that the leader did not issue stops no member") {
   }
 }
 
-TEST_CASE("a verdict that can't be verified counts only while the leader may run 0.3.0") {
-  const uint32_t version = GENERATE(3U, kMaxClusterVersion);
-  Story story(3, 7, [version](ClusterOptions& options) { options.max_cluster_version = version; });
+TEST_CASE("a verdict that can't be verified does not count") {
+  Story story(3, 7);
   Host& wrong = story.Follower();
   Falsify(story, wrong);
   story.Leader().process->network->Handle(
@@ -106,7 +104,7 @@ TEST_CASE("a verdict that can't be verified counts only while the leader may run
         std::move(answer)(Unavailable("no such call"));
       });
   story.RunFor(2 * kCheckInterval);
-  CHECK(RepairsOf(wrong) == (version == 3 ? 1U : 0U));
+  CHECK(RepairsOf(wrong) == 0);
 }
 
 TEST_CASE("members are compared while their log never rests") {

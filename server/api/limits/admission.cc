@@ -180,8 +180,7 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
                                                                      Runtime& clock) const {
   Cost assumed;
   AddCost(store, request, assumed);
-  const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest> &&
-                            store.cluster_version() >= kWorkLimitsVersion;
+  const bool may_be_large = is_root && std::is_same_v<Request, etcdserverpb::DeleteRangeRequest>;
   const WorkLimits usual{.deletion_bytes = deletion_bytes_max};
   const WorkLimits large{.keys = kLargeDeletionKeysMax, .deletion_bytes = UINT64_MAX};
   std::optional<uint64_t> reply_limit;

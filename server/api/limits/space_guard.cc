@@ -22,11 +22,6 @@ namespace {
 
 constexpr absl::Duration kProposalTimeout = absl::Seconds(5);
 constexpr int64_t kUnlimited = std::numeric_limits<int64_t>::max();
-// The cluster version of 0.3.0, the last release that also raised the NOSPACE alarm for full disks.
-constexpr uint32_t kDiskAlarmVersion = 3;
-// How long a 0.3.0 member might keep raising NOSPACE alarms for a full disk after this member has
-// seen that there is room again.
-constexpr absl::Duration kDiskAlarmDelay = absl::Seconds(5);
 // The minimum QuotaCost of a put. With less room than this, the store counts as full.
 constexpr int64_t kPutCostMin = 256;
 // Reclaim space more eagerly once kvd uses 1/3 of the disk, because writes stop at 1/2.
@@ -39,9 +34,6 @@ constexpr int64_t kDiskCopiesPerValue = 3;
 constexpr uint64_t kReserveBytesMin = uint64_t{8} << 20;
 // The disk space assumed for a voter that has not reported any since this member started.
 constexpr DiskSpace kUnknownDisk{.free = uint64_t{1} << 60};
-
-// Whether `data` is at least 90% of `limit`, so that a large write may have been rejected.
-bool IsNearLimit(int64_t data, int64_t limit) { return data >= limit - limit / 10; }
 
 // Returns the `count`-th largest `value` among the disks, which is the most that `count` of them
 // all reach. If there are fewer than `count` disks, returns the smallest value.
@@ -63,11 +55,7 @@ int64_t LimitOf(ptrdiff_t count, const std::vector<DiskSpace>& disks, int64_t da
 }  // namespace
 
 SpaceGuard::SpaceGuard(Parts parts, int64_t quota_bytes)
-    : parts_(std::move(parts)),
-      quota_bytes_(quota_bytes),
-      last_index_at_start_(parts_.replica->Status().last.index),
-      may_have_disk_alarms_(std::make_shared<std::atomic<bool>>(
-          parts_.store->cluster_version_at_open() <= kDiskAlarmVersion)) {
+    : parts_(std::move(parts)), quota_bytes_(quota_bytes) {
   Measure();
 }
 
@@ -178,7 +166,6 @@ void SpaceGuard::UpdateLimits(const ClusterHealthStats* reported, int64_t disk_l
   std::vector<DiskSpace> disks;
   for (const MemberId id : present) disks.push_back(voter_disks_.at(id).space);
   const int64_t capacity = ReachedBy(needed, disks, &DiskSpace::data_limit);
-  disk_capacity_ = capacity;
   // All members admit writes at the same time, so each gets a share of the spare space.
   const int64_t shares = kDiskCopiesPerValue * std::max<int64_t>(std::ssize(members.All()), 1);
   disk_limit_ =
@@ -287,49 +274,11 @@ void SpaceGuard::UpdateAlarm() {
     spdlog::info("clearing this member's NOSPACE alarm, because --quota-backend-bytes is not set");
     return Propose(ClearAlarmCommand(etcdserverpb::NOSPACE, self));
   }
-  ClearDiskAlarms();
   if (state->alarms().empty() || !parts_.replica->leading()) return;
   const raft::Members members = store.members();
   for (const RaisedAlarm& alarm : state->alarms()) {
     const MemberId member = alarm.member_id();
     if (members.IsRemoved(member)) return Propose(ClearAlarmCommand(alarm.type(), member));
-  }
-}
-
-// Clears NOSPACE alarms that a 0.3.0 member might have raised for a full disk, since 0.3.0 never
-// clears an alarm while it has a quota. Alarms don't record their cause, so a voter that is well
-// below its quota clears the alarms of all members, at startup and after the disks were full. If a
-// voter really is over its quota, it raises its alarm again.
-void SpaceGuard::ClearDiskAlarms() {
-  const KvStore& store = *parts_.store;
-  const absl::Duration now = parts_.runtime->Uptime();
-  // Test for equality rather than <=, because a new cluster without any 0.3.0 members also has a
-  // low version until it has applied its first entries.
-  const bool may_have_old_members = store.cluster_version() == kDiskAlarmVersion;
-  if (may_have_old_members && IsNearLimit(DataBytes(), disk_capacity_)) {
-    disks_full_at_ = now;
-    return;  // A 0.3.0 member would raise its alarm again at once.
-  }
-  if (parts_.replica->leader() == 0 || store.applied().index < last_index_at_start_) return;
-  // Clear alarms once after startup (again if the proposal fails), and for kDiskAlarmDelay after
-  // the disks were last full.
-  const bool check_pending = may_have_disk_alarms_->exchange(false);
-  const bool just_started = check_pending && (may_have_old_members ||
-                                              store.cluster_version_at_open() == kDiskAlarmVersion);
-  // The disks may have been full until this start, so 0.3.0 members may yet raise the alarm.
-  if (just_started && may_have_old_members) disks_full_at_ = now;
-  if (!just_started && now > disks_full_at_ + kDiskAlarmDelay) return;
-  const raft::Members members = store.members();
-  if (IsNearLimit(DataBytes(), QuotaBytes()) || !members.IsVoter(parts_.replica->id())) return;
-  const std::shared_ptr<const MaintenanceState> state = store.maintenance();
-  for (const RaisedAlarm& alarm : state->alarms()) {
-    if (alarm.type() != etcdserverpb::NOSPACE || !members.IsMember(alarm.member_id())) continue;
-    spdlog::info("clearing the NOSPACE alarm of member {:x}, because the data is within the quota",
-                 alarm.member_id());
-    parts_.replica->Propose(ClearAlarmCommand(alarm.type(), alarm.member_id()), kProposalTimeout,
-                            [retry = may_have_disk_alarms_](const ProposalResult& result) {
-                              if (result.error != ReplicaError::kNone) *retry = true;
-                            });
   }
 }
 

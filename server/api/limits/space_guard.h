@@ -74,9 +74,8 @@ class SpaceGuard {
   using OnRejected = absl::AnyInvocable<void(absl::Status) &&>;
   void RejectWrite(int64_t bytes, absl::Duration timeout, OnRejected done);
   // Raises this member's NOSPACE alarm if the data has reached its quota. Also clears obsolete
-  // alarms: its own if it has no quota, those of removed members, and those that 0.3.0 raised for
-  // full disks. Call it from one thread, and often, because other members keep writing until the
-  // alarm is raised.
+  // alarms: its own if it has no quota, and those of removed members. Call it from one thread, and
+  // often, because other members keep writing until the alarm is raised.
   void UpdateAlarm();
   // Measures the disk, and starts reclaiming the space of deleted data if that is worthwhile. Call
   // it about once a second, always from the same thread.
@@ -104,15 +103,12 @@ class SpaceGuard {
   bool MayLog(LogLimit& limit);
   void LogAlarm();
   void LogRejection(int64_t bytes);
-  void ClearDiskAlarms();
   void Propose(std::string command);
 
   const Parts parts_;
   std::atomic<int64_t> quota_bytes_;
   std::atomic<int64_t> limit_ = 0;
-  std::atomic<int64_t> disk_limit_ = 0;  // The size limit from rules 2 and 3.
-  // The largest data size that stays within 40% of the disk on a quorum of the voters.
-  std::atomic<int64_t> disk_capacity_ = 0;
+  std::atomic<int64_t> disk_limit_ = 0;      // The size limit from rules 2 and 3.
   std::atomic<int64_t> rejected_bytes_ = 0;  // Size of the last rejected write, until it fits.
   std::atomic<uint64_t> disk_used_ = 0;
   std::atomic<uint64_t> disk_free_ = 0;
@@ -125,11 +121,6 @@ class SpaceGuard {
   std::optional<DiskSpace> own_disk_;  // The result of MeasureOwnDisk.
   // True while UpdateAlarm's proposal is pending. Shared, because its callback may outlive `this`.
   const std::shared_ptr<std::atomic<bool>> proposing_ = std::make_shared<std::atomic<bool>>(false);
-
-  // The next three fields are used only by ClearDiskAlarms.
-  const Index last_index_at_start_;
-  const std::shared_ptr<std::atomic<bool>> may_have_disk_alarms_;
-  absl::Duration disks_full_at_ = -absl::InfiniteDuration();
 
   Mutex mutex_;  // Guards the log rate limiters below, which are used only through MayLog.
   LogLimit alarm_log_limit_{.burst = 3};

@@ -58,12 +58,8 @@ VoterLimit LimitFor(const ReconcilerOptions& options, const raft::Members& membe
   }
   if (limits.empty()) limits.push_back(options.limit());
   std::ranges::sort(limits, {}, &VoterLimit::max_voters);
-  size_t learner_limit = learner.limit.max_voters;
-  // Members that run 0.3.0 publish no limit. If such a learner is a standby, the cluster had enough
-  // voters, so use the current voter count, rounded up to an odd number. The standby is then
-  // promoted only if the number of voters has become even.
-  if (learner_limit == 0)
-    learner_limit = learner.standby ? members.voters.size() | 1U : raft::kVotersMax;
+  const size_t learner_limit =
+      learner.limit.max_voters == 0 ? raft::kVotersMax : learner.limit.max_voters;
   const auto with_standbys = std::ranges::count_if(limits, &VoterLimit::standbys);
   return {.max_voters = std::min(learner_limit, limits[limits.size() / 2].max_voters),
           .standbys = learner.limit.standbys || 2 * with_standbys >= std::ssize(limits)};

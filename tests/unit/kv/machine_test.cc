@@ -583,14 +583,13 @@ TEST_CASE("a command's limit of memory refuses a deletion, but older commands ha
   etcdserverpb::DeleteRangeRequest all;
   all.set_key("k");
   all.set_range_end("l");
-  const auto erase = [&](uint32_t proposed_in) {
-    const std::string command =
-        EncodeCommand(DELETE_RANGE, all) + EncodeLimits({.deletion_bytes = 10'000}, proposed_in);
+  const auto erase = [&](const std::string& limits) {
+    const std::string command = EncodeCommand(DELETE_RANGE, all) + limits;
     return fixture.Apply({fixture.Append(EntryKind::kCommand, command)}).front().status;
   };
-  CHECK(absl::IsResourceExhausted(erase(kWorkLimitsVersion)));
+  CHECK(absl::IsResourceExhausted(erase(EncodeLimits({.deletion_bytes = 10'000}))));
   CHECK(fixture.store().applied_state().keys == 1);
-  CHECK(erase(kWorkLimitsVersion - 1).ok());
+  CHECK(erase("").ok());
   CHECK(fixture.store().applied_state().keys == 0);
 }
 

@@ -30,8 +30,7 @@ class TtlMachine : public MachineFixture {
     put.set_key(key);
     put.set_lease(ttl);
     put.set_ignore_lease(keep_ttl);
-    return EncodeCommand(kvd::internal::TXN, txn) + EncodeLimits({}, kTtlLeaseVersion) +
-           EncodeTtlPuts();
+    return EncodeCommand(kvd::internal::TXN, txn) + EncodeLimits({}) + EncodeTtlPuts();
   }
   absl::Status Run(const std::string& command) {
     return Apply({Append(EntryKind::kCommand, command)}).front().status;

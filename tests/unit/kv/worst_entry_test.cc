@@ -210,7 +210,7 @@ class Experiment {
     for (int64_t left = shape_.ranges; left-- > 0;)
       AddRange(txn, shape_.growing ? shape_.Key(left) : "k");
     return EncodeCommand(kvd::internal::TXN, txn) +
-           EncodeLimits({.deletion_bytes = kDeletionBytes}, kMaxClusterVersion);
+           EncodeLimits({.deletion_bytes = kDeletionBytes});
   }
 
   const Shape shape_;

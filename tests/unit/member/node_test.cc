@@ -925,10 +925,10 @@ TEST_CASE("members that hold the same raise nothing") {
 }
 
 TEST_CASE("most decide who differs, the leader where there is no majority") {
-  const auto hash = [](uint32_t value, Revision revision = 5, Revision compacted = 1) {
+  const auto hash = [](uint32_t value, Index index = 5, Revision compacted = 1) {
     StateHash answer;
     answer.set_hash(value);
-    answer.set_revision(revision);
+    answer.set_index(index);
     answer.set_compacted(compacted);
     return answer;
   };
@@ -953,7 +953,7 @@ TEST_CASE("most decide who differs, the leader where there is no majority") {
   CHECK(IsOutvoted(2, {.voters = {1, 2, 3}, .learners = {4}}, answers));
   answers[2].set_version("another release");
   CHECK_FALSE(IsOutvoted(2, {.voters = {1, 2, 3}}, answers));
-  // A hash of another revision or compaction is ignored.
+  // A hash of another log index or compaction is ignored.
   CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(8, 5, 2)}}).empty());
   CHECK(DivergentMembers(1, {{1, hash(7)}, {2, hash(8, 4, 1)}}).empty());
 }

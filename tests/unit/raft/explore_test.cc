@@ -118,7 +118,6 @@ Swarm DrawSwarm(SplitMix64& chance) {
   swarm.weights[kPace] = sometimes(10);
   if (chance.Below(2) == 0) {
     swarm.options.startup_ticks = swarm.options.election_ticks;
-    swarm.options.withhold_votes_at_startup = chance.Below(2) == 0;
   }
   swarm.apply_ahead = chance.Below(3) != 0;
   return swarm;

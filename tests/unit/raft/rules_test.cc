@@ -1906,29 +1906,6 @@ size_t VotesOf(BareCluster& cluster, MemberId id) {
       }));
 }
 
-TEST_CASE("89 a restarted member withholds its vote if a 0.3.0 leader may rely on that") {
-  BareCluster cluster = Led({.startup_ticks = 7, .withhold_votes_at_startup = true});
-  cluster.Crash(2);
-  cluster.Restart(2);
-  cluster.ForgetRecords();
-  // A late answer to an old pre-vote moves it to the candidate's term.
-  Hear(cluster, 3, 2, 8, PreVoteReply{.proposed = 5, .vote = Vote::kDenied});
-  Hear(cluster, 3, 2, 8, kAsks);
-  cluster.Tick(2, 6);
-  Hear(cluster, 3, 2, 9, kAsks);
-  REQUIRE(VotesOf(cluster, 2) == 0);
-  SECTION("until the time is up") {
-    cluster.Tick(2);
-    Hear(cluster, 3, 2, 9, kAsks);
-  }
-  SECTION("except in a leadership transfer") {
-    VoteRequest transfer = kAsks;
-    transfer.cause = CampaignCause::kTransfer;
-    Hear(cluster, 3, 2, 9, transfer);
-  }
-  CHECK(VotesOf(cluster, 2) == 1);
-}
-
 TEST_CASE("90 a restarted member votes at once, but waits before it campaigns") {
   Options options;
   options.startup_ticks = 25;  // More than any election timeout.

@@ -76,12 +76,6 @@ TEST_CASE("every message is equal after encoding and decoding") {
   }
 }
 
-TEST_CASE("a heartbeat tells a 0.3.0 follower that it need not withhold its vote") {
-  pb::Envelope packed;
-  EncodeEnvelope({.from = 1, .to = 2, .term = 5, .message = raft::Heartbeat{.round = 3}}, &packed);
-  CHECK(packed.heartbeat().no_lease());
-}
-
 TEST_CASE("every flipped bit of an entry is detected") {
   raft::Envelope envelope{
       .from = 1,

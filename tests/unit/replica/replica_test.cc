@@ -108,24 +108,25 @@ TEST_CASE("the machine's error reaches the caller unchanged") {
   }
 }
 
-// The leader always sends the replies to a call without a term, which 0.3.0 makes at version 1.
+// The leader sends the replies itself, because it does not replicate to member 9.
 TEST_CASE("the leader's large replies to a follower are bounded, and the others still arrive") {
   Cluster cluster({1, 2, 3});
   const MemberId leader = cluster.AwaitLeader();
   const MemberId follower = cluster.FollowerOf(leader);
   auto request =
-      NewForward<kvd::internal::ProposeRequest>({.cluster_id = 7, .member_id = follower}, leader);
+      NewForward<kvd::internal::ProposeRequest>({.cluster_id = 7, .member_id = 9}, leader);
+  request.set_term(cluster.replica(leader).Status().core.term);
   for (const char* command : {"large", "large", "large", "a"}) {
     kvd::internal::Proposal& proposal = *request.add_proposals();
     proposal.set_command(command);
     proposal.set_deadline_ms(5000);
   }
   std::optional<std::vector<ProposalResult>> results;
-  cluster.members.at(follower).network->Call(test::Switchboard::AddressOf(leader), kProposeCall,
-                                             request.SerializeAsString(), absl::Seconds(5),
-                                             [&](const absl::StatusOr<std::string>& answer) {
-                                               results = DecodeProposalResults(answer.value());
-                                             });
+  cluster.members.at(follower).network->Call(
+      test::Switchboard::AddressOf(leader), kProposeInTermCall, request.SerializeAsString(),
+      absl::Seconds(5), [&](const absl::StatusOr<std::string>& answer) {
+        results = DecodeProposalResults(answer.value());
+      });
   REQUIRE(cluster.runtime.RunUntil([&] { return results.has_value(); }));
   CHECK(results->at(0).reply.body.size() == size_t{20} << 20);
   CHECK(Describe(results->at(2).reply.status).starts_with("UNKNOWN: the request was applied"));

@@ -237,8 +237,7 @@ WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& c
 }
 
 template <typename Request>
-std::string EncodeWrite(const KvService::Parts& parts, Received<Request> request,
-                        const AdmittedWrite& admitted, bool ttl_puts) {
+std::string EncodeWrite(Received<Request> request, const AdmittedWrite& admitted, bool ttl_puts) {
   auto kind = kvd::internal::DELETE_RANGE;
   if constexpr (std::is_same_v<Request, PutRequest>) kind = kvd::internal::PUT;
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
@@ -246,9 +245,7 @@ std::string EncodeWrite(const KvService::Parts& parts, Received<Request> request
   command += admitted.rate_charges;
   // Members assume that a command whose version supports TTLs also has work limits, so always add
   // them to one. Both suffixes set min_version and the last value wins, so the TTL suffix is last.
-  if (admitted.limits || ttl_puts) {
-    command += EncodeLimits(admitted.limits.value_or(WorkLimits()), parts.store.cluster_version());
-  }
+  if (admitted.limits || ttl_puts) command += EncodeLimits(admitted.limits.value_or(WorkLimits()));
   if (ttl_puts) command += EncodeTtlPuts();
   return command;
 }
@@ -297,7 +294,7 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
   call.timeout -= parts.runtime.Uptime() - began;
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
-    std::string command = EncodeWrite(parts, std::move(request), admitted, ttl_puts);
+    std::string command = EncodeWrite(std::move(request), admitted, ttl_puts);
     parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
                                    std::move(done));
   });
@@ -318,7 +315,7 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
   // Propose the write at once if it can be admitted without a dry run.
   if (const auto admitted =
           AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
-    std::string command = EncodeWrite(parts, std::move(request), *admitted, ttl_puts);
+    std::string command = EncodeWrite(std::move(request), *admitted, ttl_puts);
     return parts.context.ProposeThrottled(throttle, call, admitted->cost, std::move(command),
                                           std::move(done));
   }
@@ -438,12 +435,7 @@ void KvService::Txn(const Call& call, Received<TxnRequest> request,
 
 void KvService::TxnWithTtls(const Call& call, Received<TxnRequest> request,
                             Done<Encoded<TxnResponse>> done) {
-  if (parts_.store.cluster_version() >= kTtlLeaseVersion) {
-    return HandleTxn(call, std::move(request), /*ttl_puts=*/true, std::move(done));
-  }
-  std::move(done)(absl::FailedPreconditionError(
-      "TTLs require kvd 0.4.0 or later on all members, so the request was not applied; finish the "
-      "upgrade (see \"kvctl status\")"));
+  HandleTxn(call, std::move(request), /*ttl_puts=*/true, std::move(done));
 }
 
 void KvService::HandleTxn(const Call& call, Received<TxnRequest> request, bool ttl_puts,

@@ -41,8 +41,7 @@ class KvService {
                    Done<Encoded<etcdserverpb::DeleteRangeResponse>> done);
   void Txn(const Call& call, Received<etcdserverpb::TxnRequest> request,
            Done<Encoded<etcdserverpb::TxnResponse>> done);
-  // Like Txn, but the `lease` of each put is a TTL in seconds (0 for none). Fails with
-  // FAILED_PRECONDITION, having done nothing, while the cluster version is below kTtlLeaseVersion.
+  // Like Txn, but the `lease` of each put is a TTL in seconds (0 for none).
   void TxnWithTtls(const Call& call, Received<etcdserverpb::TxnRequest> request,
                    Done<Encoded<etcdserverpb::TxnResponse>> done);
   void Compact(const Call& call, Received<etcdserverpb::CompactionRequest> request,

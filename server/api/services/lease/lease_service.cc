@@ -426,13 +426,11 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
                         co_await RunRead(parts_.reads, ReadScheduler::Long(call), find));
     if (!exists) co_return ToStatus(Error::kLeaseNotFound);
   }
-  const bool supports_continuation = parts_.store.cluster_version() >= kEndedLeaseVersion;
   for (bool first = true;; first = false) {
     // A lease with many keys takes several commands to revoke. The leader deletes the remaining
     // keys too, so it may finish first and free the ID for reuse. Mark the later commands as
     // continuations, so that they can't revoke a new lease with that ID.
-    const std::string command =
-        RevokeCommand(request, /*continues=*/!first && supports_continuation);
+    const std::string command = RevokeCommand(request, /*continues=*/!first);
     auto response =
         co_await parts_.context.Propose<etcdserverpb::LeaseRevokeResponse>(call, command);
     if (response.status() == LeaseHasMoreError()) continue;

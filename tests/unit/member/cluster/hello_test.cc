@@ -43,7 +43,7 @@ TEST_CASE("what founders say reads back as it was said") {
         absl::FailedPreconditionError("no"));
 }
 
-TEST_CASE("a stale disk is sent as halted, because 0.3.0 knows no other name for it") {
+TEST_CASE("a stale disk is sent as halted") {
   CHECK(DecodeHelloResponse(EncodeHello(SomeNodeStatus(State::kStale))).value() ==
         SomeNodeStatus(State::kHalted));
   Hello stale;

@@ -2,7 +2,7 @@
 // itself.
 //
 //   options [prefix=kvd] [max-voters=N] [standby]   first, or the defaults
-//   flags DISK… [max-voters=N] [standby] [old]      they restart with these flags; old is 0.3.0
+//   flags DISK… [max-voters=N] [standby]   they restart with these flags
 //   voters DISK…, learners DISK…   who is a member already
 //   listed DISK…                   voters of --initial-cluster
 //   added DISK…                    learners that a person added
@@ -93,7 +93,7 @@ class Vocabulary {
     const VoterLimit flags{.max_voters = std::stoul(line.Get("max-voters", "7")),
                            .standbys = line.Has("standby")};
     for (const std::string& disk : line.args) {
-      if (disk != "standby" && disk != "old") world().SetFlags(disk, flags, line.Has("old"));
+      if (disk != "standby") world().SetFlags(disk, flags);
     }
     return "";
   }

@@ -44,19 +44,14 @@ ReconcilerWorld::Disk& ReconcilerWorld::FindOrCreate(const std::string& name) {
       .first->second;
 }
 
-void ReconcilerWorld::SetFlags(const std::string& name, VoterLimit flags, bool old_release) {
+void ReconcilerWorld::SetFlags(const std::string& name, VoterLimit flags) {
   Disk& disk = FindOrCreate(name);
   disk.flags = flags;
-  disk.old_release = old_release;
   if (disk.id != 0 && disk.id == leader_) leader_ = 0;  // It has restarted.
   std::optional<MemberRecord> record = RecordOf(members_, disk.id);
   if (!record || !record->managed) return;
-  record->limit = PublishedBy(disk);
+  record->limit = FlagsOf(disk);
   members_.records[disk.id] = Encode(*record);
-}
-
-VoterLimit ReconcilerWorld::PublishedBy(const Disk& disk) const {
-  return disk.old_release ? VoterLimit() : FlagsOf(disk);
 }
 
 ReconcilerOptions ReconcilerWorld::LeaderOptions() const {
@@ -291,7 +286,7 @@ JoinDecision ReconcilerWorld::Join(const std::string& name, const std::string& t
   request.set_version("1");
   request.set_max_cluster_version(max_cluster_version);
   request.set_token_hash(token);
-  const VoterLimit limit = PublishedBy(disk);
+  const VoterLimit limit = FlagsOf(disk);
   request.set_max_voters(static_cast<uint32_t>(limit.max_voters));
   request.set_standby_learners(limit.standbys);
   JoinFacts facts{.cluster_version = 3,

@@ -28,7 +28,6 @@ class ReconcilerWorld {
     bool refused = false;  // The leader has refused it permanently.
     bool managed = true;
     std::optional<VoterLimit> flags{};  // Set if they differ from the world's options.
-    bool old_release = false;           // It runs 0.3.0, which doesn't publish its flags.
     uint64_t boot_epoch = 1;
     uint64_t back_at = 0;  // When it returns from a permitted stop, or 0.
   };
@@ -42,7 +41,7 @@ class ReconcilerWorld {
   void SetLag(const std::string& disk, bool lags) { disks_.at(disk).lags = lags; }
 
   // Changes a disk's flags, also before it joins. A member publishes them at once.
-  void SetFlags(const std::string& disk, VoterLimit flags, bool old_release = false);
+  void SetFlags(const std::string& disk, VoterLimit flags);
 
   // Sets the desired count, and whether it can be read.
   void Want(uint64_t count) { count_ = count; }
@@ -72,7 +71,6 @@ class ReconcilerWorld {
  private:
   Disk& FindOrCreate(const std::string& disk);
   VoterLimit FlagsOf(const Disk& disk) const { return disk.flags.value_or(options_.limit()); }
-  VoterLimit PublishedBy(const Disk& disk) const;
   ReconcilerOptions LeaderOptions() const;
   size_t CountAllowing(size_t voters) const;
   void Elect();

@@ -11,6 +11,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorSet
 
 from kvdtest.environment import ROOT
+from kvdtest.last_release import extract
 from kvdtest.printed import assert_generated
 
 PROTO = ROOT / "proto"
@@ -131,9 +132,4 @@ def test_buf_lint():
 
 @pytest.mark.needs("buf", "git")
 def test_no_change_breaks_a_client_of_the_last_release(folder):
-    version, commit = (ROOT / "tests/system/upgrade/last-release.txt").read_text().split()
-    if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT).returncode != 0:
-        pytest.skip(f"this clone lacks the commit of release {version}; run git fetch --unshallow")
-    archive = folder / "release.tar"
-    subprocess.run(["git", "archive", "-o", archive, f"{commit}:proto"], cwd=ROOT, check=True)
-    subprocess.run(["buf", "breaking", "--against", archive], cwd=PROTO, check=True)
+    subprocess.run(["buf", "breaking", "--against", extract(folder, "proto") / "proto"], cwd=PROTO, check=True)

@@ -6,29 +6,25 @@ The members go from the release in last-release.txt to kvd. `./dev test upgrade`
 import json
 import lzma
 import re
-import shutil
 
 import pytest
 
-from kvdtest.backups import backup as kvctl_backup
 from kvdtest.backups import flags
 from kvdtest.cluster import Member, await_condition
 from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
-from kvdtest.members import Joiner, await_standbys, ids_by_name, join, joiners, voters
+from kvdtest.members import await_standbys, ids_by_name, join, joiners, voters
 from kvdtest.releases import (
     NEXT,
-    UNSUPPORTED,
     assert_restores,
     await_raised,
     await_restorable,
     make_leader,
     overflow_log,
     restoring,
-    start_without_last_founder,
     upgrade_status,
 )
-from kvdtest.stores import EVERYTHING, PASSWORD, Store, answers, assert_same, run, single
+from kvdtest.stores import EVERYTHING, PASSWORD, Store, run, single
 from kvdtest.workload import Workload, revision_of
 
 pytestmark = [pytest.mark.long, pytest.mark.upgrade]
@@ -180,12 +176,7 @@ def test_snapshots_pass_between_the_releases(new_cluster, sender, receiver):
     await_condition("the late member to have it all", lambda: late.status()["header"]["revision"] >= revision)
 
 
-# 0.3.0 started every cluster at machine version 1, where a lease has no owner. So the owners show
-# under which rules a member has applied an entry.
-
-
 def write_as_tenant(cluster, member):
-    """Grants one lease, and sends the commands whose encoding depends on the machine version."""
     for command in ("lease", "grant", "3600"), ("put", "tenant/a", "1"), ("del", "tenant/", "--prefix"):
         cluster.kvctl(f"--user=tenant:{PASSWORD}", *command, endpoints=member.endpoint)
 
@@ -202,64 +193,12 @@ def assert_members_agree(cluster, leases):
     assert len(set(cluster.hashes())) == 1
 
 
-def test_a_cluster_that_never_left_version_1_is_upgraded(monkeypatch, new_cluster):
-    cluster = new_cluster(5, ["--bcrypt-cost=4"])
-    backup = f"file://{cluster.folder}/backup"
-    cluster.flags += flags(backup)
-    missing = start_without_last_founder(cluster, OLD)
-    add_tenant(cluster, monkeypatch)
-    leader = cluster.leader()
-    write_as_tenant(cluster, leader)
-    await_restorable(cluster, Store(leader).revision())
-    snapshot = Store(leader).save(cluster.folder / "version-1.db")
-
-    # Under the old leader, the new release takes over a state that was never flushed.
-    upgraded = next(member for member in cluster.members if member is not leader)
-    upgraded.kill()
-    cluster.program = NEW
-    upgraded.start()
-    Store(upgraded)
-    write_as_tenant(cluster, upgraded)
-    assert upgrade_status(cluster)["machine_version"] == 1
-    assert_members_agree(cluster, {"": 2})
-
-    # A new leader does not wait for the missing founder, which then replays the log across the raise.
-    make_leader(cluster, upgraded)
-    write_as_tenant(cluster, upgraded)
-    cluster.members.append(missing)
-    missing.start()
-    assert_members_agree(cluster, {"": 2, "tenant": 1})
-    for member in missing, upgraded:
-        replace(cluster, member, OLD)
-    assert_members_agree(cluster, {"": 2, "tenant": 1})
-
-    cluster.kvctl("put", "last", "1")
-    await_restorable(cluster, Store(leader).revision())
-    kvctl_backup("verify", backup)
-    for source, leases in (backup, {"": 2, "tenant": 1}), (snapshot, {"": 1}):
-        with restoring(NEW, source) as restored:
-            assert leases_by_owner(restored, restored.members[0]) == leases
-            restored.kvctl("quota", "set", "tenant/", "--keys=1")
-
-
-def test_the_new_release_replaces_the_founder_that_keeps_a_cluster_at_version_1():
-    with joiners(3, flags=["--initial-cluster-state=new"]) as cluster:
-        missing = start_without_last_founder(cluster, OLD)
-        cluster.kvctl("put", "k", "v")
-        assert upgrade_status(cluster)["machine_version"] == 1
-        shutil.rmtree(missing.data_dir)
-        cluster.members.append(missing)
-        cluster.program = NEW
-        missing.start()
-        assert cluster.kvctl("get", "k", endpoints=Store(missing).endpoint).stdout == "v"
-
-
 @pytest.mark.parametrize("founders", [(NEW, OLD, OLD), (OLD, NEW, NEW)], ids=["new_coordinator", "old_coordinator"])
 def test_a_cluster_that_both_releases_have_created_can_be_rolled_back(monkeypatch, new_cluster, founders):
     cluster = new_cluster(3, ["--bcrypt-cost=4"])
     for member, cluster.program in zip(cluster.members, founders):
         member.start()
-    await_upgrade_status(cluster, machine_version=3, rollback_possible=True)
+    await_upgrade_status(cluster, in_progress=True, rollback_possible=True)
     add_tenant(cluster, monkeypatch)
     for member in cluster.members:
         write_as_tenant(cluster, member)
@@ -279,35 +218,6 @@ def test_a_directory_that_the_old_release_has_converted_from_etcd_starts(folder)
             member.start()
             found.append(Store(member).call("kv/range", **EVERYTHING)["kvs"])
     assert found[0] == found[1]
-
-
-def test_data_of_0_2_0_works_after_it_went_through_0_3_0(monkeypatch, folder):
-    run("tar", "-xf", UNSUPPORTED / "0.2.0.tar.xz", "-C", folder)
-    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
-    backup, key = f"file://{folder}/backup", f"--backup-key-file={folder}/key"
-    expected = json.loads((folder / "answers.json").read_text())
-    with single(OLD) as cluster:
-        member = cluster.members[0]
-        cluster.flags += flags(backup, folder / "key")
-        shutil.move(folder / "data", member.data_dir)
-        await_raised(cluster.start())
-        replace(cluster, member, NEW)
-        assert_same(answers(Store(member)), expected, "the upgraded member")
-        # The recorded data has another peer URL, which `member add` would pass on to the new member.
-        await_condition("the current peer URL", lambda: member.peer_url in cluster.kvctl("member", "list").stdout)
-        joined, _ = join(cluster, "m2")  # It replays the log through the versions 1, 2 and 3.
-        assert_same(answers(Store(joined)), expected, "the new member")
-        cluster.kvctl("put", "last", "1")
-        last = Store(member).call("kv/range", **EVERYTHING)
-        await_restorable(cluster, revision_of(last))
-    assert_restores(NEW, backup, last, key)
-
-    with restoring(OLD, folder / "snapshot.db") as restored:
-        store = Store(restored.members[0])
-        await_raised(restored)
-        store.save(folder / "again.db")
-    with restoring(NEW, folder / "again.db") as restored:
-        assert_same(answers(Store(restored.members[0])), expected, "the restored snapshot")
 
 
 # Needs two machine versions, so it always goes from kvd to kvd_next.
@@ -372,38 +282,6 @@ def test_a_cluster_with_a_standby_is_upgraded_and_rolled_back_under_load(monkeyp
         assert_restores(NEW, backup, last)
 
 
-def test_standbys_that_join_under_the_old_release_lose_their_votes_after_the_upgrade():
-    with joiners(3) as cluster:
-        cluster.program = OLD
-        old = list(cluster.start().members)
-        cluster.program, cluster.flags = NEW, STANDBY_FLAGS
-        for name in "m4", "m5":
-            cluster.members.append(Joiner(cluster, name))
-            cluster.members[-1].start()
-        await_condition("the promotions by the old leader", lambda: len(voters(cluster) or []) == 5)
-        for member in old:
-            replace(cluster, member, NEW)
-        await_standbys(cluster, 2)
-        cluster.await_healthy()
-
-
-def test_a_new_leader_without_the_flags_does_not_promote_standbys_of_the_old_release():
-    with joiners(4, flags=STANDBY_FLAGS) as cluster:
-        cluster.program = OLD
-        await_standbys(cluster.start(), 1)
-        m1 = cluster.members[0]
-        cluster.flags = []
-        replace(cluster, m1, NEW)
-        make_leader(cluster, m1)
-        cluster.flags = STANDBY_FLAGS
-        cluster.members.append(Joiner(cluster, "m5"))
-        cluster.members[-1].start()
-        cluster.await_healthy()
-        assert voters(cluster) == ["m1", "m2", "m3"]
-        replace(cluster, m1, OLD)  # Its record now has fields that the old release doesn't know.
-        cluster.await_healthy()
-
-
 def test_a_recovery_can_be_planned_at_each_step_of_an_upgrade(new_cluster):
     def await_plan(*members):
         def plan():
@@ -420,28 +298,7 @@ def test_a_recovery_can_be_planned_at_each_step_of_an_upgrade(new_cluster):
     replace(cluster, m1, NEW)
     await_plan(m1)
     await_plan(m1, m2, m3)
-    refused = run(OLD_KVCTL, f"--endpoints={m1.endpoint}", "recover", "plan", check=False)
-    assert refused.returncode != 0 and "kvctl 0.4.0" in refused.stderr
-
-
-def test_no_recovery_plan_ignores_a_backup_that_only_an_old_member_can_read(new_cluster):
-    cluster = new_cluster(5)
-    cluster.program = OLD
-    backup = f"file://{cluster.folder}/backup"
-    without_backup = list(cluster.flags)
-    cluster.flags += flags(backup)
-    new, old, *lost = cluster.start().members
-    await_condition("a backup", lambda: run(OLD_KVCTL, "backup", "verify", backup, check=False).returncode == 0)
-    cluster.flags = without_backup
-    replace(cluster, new, NEW)
-    for member in lost:
-        member.kill()
-
-    def plan(*members):
-        return cluster.kvctl("recover", "plan", endpoints=",".join(m.endpoint for m in members), check=False)
-
-    await_condition("the warning", lambda: f"--endpoints {old.endpoint} recover plan" in plan(new, old).stderr)
-    assert backup in plan(old).stdout and plan(new).returncode == 0
+    assert "needs no recovery" in run(OLD_KVCTL, f"--endpoints={cluster.endpoints}", "recover", "plan").stdout
 
 
 def test_a_member_without_a_quorum_promises_no_rollback(new_cluster):

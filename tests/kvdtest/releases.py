@@ -1,19 +1,18 @@
 """The programs that play later releases (server/CMakeLists.txt), and what the upgrade tests share."""
 
 import json
+import re
 import subprocess
 
 from kvdtest.backups import backup_metric
 from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, ROOT
+from kvdtest.environment import BIN
 from kvdtest.members import ids_by_name, joiners
-from kvdtest.stores import EVERYTHING, QUICK_ELECTION, Store
+from kvdtest.stores import EVERYTHING, QUICK_ELECTION, Store, files_below
 from kvdtest.workload import revision_of
 
 NEXT = BIN / "kvd_next"  # Supports one more machine version than kvd.
-AFTER_NEXT = BIN / "kvd_after_next"  # Supports two more, but not those of kvd.
-RELEASES = ROOT / "tests/system/upgrade/releases"
-UNSUPPORTED = ROOT / "tests/system/upgrade/unsupported"  # The same files of the releases that kvd refuses.
+AFTER_NEXT = BIN / "kvd_after_next"  # Supports two more, and refuses kvd as a peer.
 
 
 def upgrade_status(cluster, **options):
@@ -44,6 +43,16 @@ def start_without_last_founder(cluster, program):
     cluster.members.remove(missing)
     cluster.await_healthy()
     return missing
+
+
+def assert_refused(member, program, message, *flags):
+    """`program` exits with this message, and changes no file of the member."""
+    before, logged = files_below(member.data_dir), len(member.log())
+    member.cluster.program = program
+    member.start(*flags)
+    assert member.await_exit() == 2
+    assert re.search(message, member.log()[logged:])
+    assert files_below(member.data_dir) == before
 
 
 def await_restorable(cluster, revision):

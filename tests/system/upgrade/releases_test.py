@@ -1,216 +1,228 @@
-"""Tests which data a release opens, and which it refuses.
-
-releases/ has a data directory, a snapshot and a continuous backup of each release (record_release.py).
-unsupported/ has the same of the releases whose data kvd refuses.
-"""
+"""Opens the data of every release, as record_release.py has recorded it."""
 
 import json
-import pathlib
-import re
 import shutil
-import tempfile
 
 import pytest
 
-from kvdtest.backups import flags
-from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, KVD
-from kvdtest.members import join, joiners
-from kvdtest.releases import (
-    AFTER_NEXT,
-    NEXT,
-    RELEASES,
-    UNSUPPORTED,
-    await_raised,
-    await_restorable,
-    restoring,
-    start_without_last_founder,
-    upgrade_status,
+from kvdtest.backups import backup
+from kvdtest.cluster import Cluster, await_condition
+from kvdtest.environment import KVD
+from kvdtest.json_client import b64
+from kvdtest.members import join
+from kvdtest.programs import alias
+from kvdtest.releases import AFTER_NEXT, assert_refused, await_raised, await_restorable, restoring
+from kvdtest.samples import (
+    CLUSTERS,
+    MEMBERS,
+    OVERWRITTEN,
+    UNDECIDED,
+    backup_flags,
+    cluster_answers,
+    has_logged,
+    three_members,
+    unpack,
+    versions,
 )
-from kvdtest.stores import QUICK_ELECTION, Store, answers, assert_same, files_below, run, single, snapshot
+from kvdtest.stores import EVERYTHING, PASSWORD, QUICK_ELECTION, Store, answers, assert_same, single, snapshot
+from kvdtest.users import Client
 
-TOO_OLD = r"needs cluster version \d+, but this release is too old"
-TOO_NEW = r"needs cluster version \d+, but this release is too new"
+each_release = pytest.mark.parametrize("version", versions())
 
 
-def check(start):
-    """`start(program, folder)` returns a started cluster of one, made from the files of a release."""
-    files = sorted(RELEASES.glob("*.tar.xz"))
-    assert files
-    for file in files:
-        for program in KVD, NEXT:
-            with tempfile.TemporaryDirectory() as name:
-                folder = pathlib.Path(name)
-                run("tar", "-xf", file, "-C", folder)
-                with start(program, folder) as cluster:
-                    assert_same(
-                        answers(Store(cluster.members[0])), json.loads((folder / "answers.json").read_text()), file.name
-                    )
+@pytest.fixture(autouse=True)
+def as_root(monkeypatch):
+    monkeypatch.setenv("KVCTL_USER", f"root:{PASSWORD}")
+
+
+@pytest.fixture
+def member(stack):
+    """A single member that is not started yet."""
+    return stack.enter_context(single()).members[0]
+
+
+def install(version, folder, member):
+    """Gives the member the data directory of a release, and returns the recorded answers."""
+    recorded = unpack(MEMBERS, version, folder)
+    shutil.move(folder / "data", member.data_dir)
+    return recorded
+
+
+def pairs(store, **fields):
+    return store.call("kv/range", **EVERYTHING, **fields)["kvs"]
+
+
+def assert_accepts_a_write(store):
+    before, revision = pairs(store), store.revision()
+    store.call("kv/put", key=b64(b"\xff\xff\xff"), value=b64("new"))  # It sorts last.
+    *old, new = pairs(store)
+    assert old == before and (new["value"], int(new["mod_revision"])) == (b64("new"), revision + 1)
+
+
+def assert_opens(member, recorded):
+    store = Store(member)
+    assert_same(answers(store), recorded, member.name)
+    assert_accepts_a_write(store)
+    return store
+
+
+def kvctl_backup(command, folder, *flags):
+    return backup(command, f"file://{folder}/backup", f"--key-file={folder}/key", *flags)
+
+
+def restorable_range(folder):
+    """Fails unless the backup is one range of revisions without a hole."""
+    (only,) = json.loads(kvctl_backup("list", folder, "-w", "json"))
+    return only["cluster_id"], only["from_revision"], only["to_revision"]
+
+
+def restoring_backup(folder, *flags):
+    return restoring(KVD, f"file://{folder}/backup", f"--backup-key-file={folder}/key", *flags)
+
+
+def assert_backup_continues(cluster, store, folder, old_range, expected):
+    """The range that the release has uploaded now reaches the present."""
+    await_restorable(cluster, store.revision())
+    assert restorable_range(folder) == (*old_range[:2], store.revision())
+    kvctl_backup("verify", folder)
+    with restoring_backup(folder) as restored:
+        assert_same(answers(Store(restored.members[0])), expected, "the continued backup")
 
 
 @pytest.mark.core
-def test_the_data_directory_opens():
-    def start(program, folder):
-        cluster = single(program)
-        shutil.move(folder / "data", cluster.members[0].data_dir)
-        cluster.members[0].start()
-        return cluster
-
-    check(start)
-
-
-@pytest.mark.core
-def test_the_snapshot_is_restored():
-    check(lambda program, folder: restoring(program, folder / "snapshot.db"))
-
-
-@pytest.mark.core
-def test_the_continuous_backup_is_restored():
-    check(lambda program, folder: restoring(program, f"file://{folder}/backup", f"--backup-key-file={folder}/key"))
-
-
-def assert_refused(member, program, message, status=2):
-    before, logged = files_below(member.data_dir), len(member.log())
-    member.cluster.program = program
+@each_release
+def test_the_data_directory_opens_and_continues_its_backup(version, folder, member):
+    recorded = install(version, folder, member)
+    old_range = restorable_range(folder)
+    member.cluster.flags += backup_flags(folder)
     member.start()
-    assert member.await_exit() == status
-    assert re.search(message, member.log()[logged:])
-    assert files_below(member.data_dir) == before
+    expected = answers(assert_opens(member, recorded))
+
+    member.kill()
+    member.start()
+    store = Store(member)
+    assert_same(answers(store), expected, "the restarted member")
+    assert_backup_continues(member.cluster, store, folder, old_range, expected)
+    # A new snapshot still has table files of the release.
+    with restoring(KVD, store.save(folder / "new.db")) as restored:
+        assert_same(answers(Store(restored.members[0])), expected, "a new snapshot")
 
 
 @pytest.mark.core
-@pytest.mark.parametrize("release, status", [("0.1.0", 1), ("0.2.0", 2)])
-def test_data_from_before_0_3_0_is_refused_untouched(release, status, folder):
-    run("tar", "-xf", UNSUPPORTED / f"{release}.tar.xz", "-C", folder)
-    before = files_below(folder)
-    with single() as cluster:
-        member = cluster.members[0]
-        shutil.copytree(folder / "data", member.data_dir)
-        assert_refused(member, KVD, "0.3.0 first", status)
-        for command, *source in (
-            ("snapshot", folder / "snapshot.db"),
-            ("backup", f"file://{folder}/backup", f"--key-file={folder}/key"),
-        ):
-            target = cluster.folder / f"from-{command}"
-            done = run(BIN / "kvctl", command, "restore", *source, f"--data-dir={target}", check=False)
-            assert done.returncode == 1
-            assert "0.3.0 first" in done.stderr
-            assert not (target / "restore").exists()
-        verified = run(
-            BIN / "kvctl", "backup", "verify", f"file://{folder}/backup", f"--key-file={folder}/key", check=False
-        )
-        assert verified.returncode == 1
-        assert "0.3.0 first" in verified.stderr
-        listed = run(BIN / "kvctl", "backup", "list", f"file://{folder}/backup", f"--key-file={folder}/key")
-        for line in listed.stderr.splitlines():
-            assert "no usable base" not in line or re.search("bases/.*0.3.0 first", line)
-    assert files_below(folder) == before
+@each_release
+def test_kvd_restores_the_snapshot_and_the_backup(version, folder):
+    recorded = unpack(MEMBERS, version, folder)
+    for start in lambda: restoring(KVD, folder / "snapshot.db"), lambda: restoring_backup(folder):
+        with start() as restored:
+            assert_opens(restored.members[0], recorded)
 
 
-@pytest.mark.parametrize("program", [KVD, NEXT], ids=["kvd", "with_two_newer_founders"])
-def test_a_new_cluster_has_quotas_although_a_founder_never_runs(new_cluster, program):
-    cluster = new_cluster(3)
-    missing = start_without_last_founder(cluster, program)
-    cluster.kvctl("quota", "set", "a/", "--keys=1")
-    # The version is no higher than the missing founder supports.
-    cluster.program = KVD
-    cluster.members.append(missing)
-    missing.start()
-    assert "a/" in cluster.kvctl("quota", "list", endpoints=Store(missing).endpoint).stdout
+@each_release
+def test_kvctl_reads_and_restores_the_snapshot_and_the_backup(version, folder, member):
+    recorded = unpack(MEMBERS, version, folder)
+    now = recorded[f"kv/range {json.dumps(EVERYTHING, sort_keys=True)}"]
+    revision, keys = int(now["header"]), len(now["kvs"])
+
+    status = json.loads(snapshot("status", folder / "snapshot.db", "-w", "json").stdout)
+    assert (status["revision"], status["totalKey"]) == (revision, keys)
+    assert restorable_range(folder)[2] == revision
+    verified = kvctl_backup("verify", folder)
+    assert f"{keys} keys" in verified and f"revision {revision}" in verified
+
+    kvctl_backup("restore", folder, f"--data-dir={member.data_dir}", "--bump-revision=0")
+    member.start()
+    assert_opens(member, recorded)
+
+    with Cluster(2) as cluster:  # The empty member receives the release's files from the other one.
+        first, empty = cluster.members
+        snapshot("restore", folder / "snapshot.db", f"--data-dir={first.data_dir}", "--bump-revision=0")
+        for each in first, empty:
+            each.start("--heartbeat-interval=30", "--election-timeout=300")
+        assert_opens(empty, recorded)
 
 
-def test_a_new_cluster_starts_at_the_newest_version_of_its_founders(new_cluster):
-    cluster = new_cluster(3)
-    cluster.program = NEXT
-    version = await_raised(cluster.start())
-    raises = re.findall(r"version (\d+); raising", "".join(member.log() for member in cluster.members))
-    assert set(raises) == {str(version)}
+@each_release
+def test_a_release_that_refuses_these_programs_as_peers_opens_their_data(version, folder, member):
+    recorded = install(version, folder, member)
+    member.cluster.program = AFTER_NEXT
+    member.start()
+    assert_opens(member, recorded)
 
 
-def upgrade(cluster, program):
-    """Starts the only member with `program`, and waits until the machine version has risen."""
-    cluster.program = program
-    cluster.start()
-    await_raised(cluster)
+def test_a_new_member_replays_the_log_of_every_cluster_version(folder, member):
+    recorded = install("0.1.0", folder, member)
+    cluster = member.cluster
+    member.start()
+    Store(member)  # Waits until it serves.
+    # The recorded data has another peer URL, which `member add` would pass on to the new member.
+    await_condition("the current peer URL", lambda: member.peer_url in cluster.kvctl("member", "list").stdout)
+    assert_opens(join(cluster, "m2")[0], recorded)
 
 
-def test_a_release_that_is_too_old_or_too_new_leaves_the_disk_alone():
-    for make in single, lambda: joiners(1, flags=[*QUICK_ELECTION, "--initial-cluster-state=new"]):
-        with make() as cluster:
-            member = cluster.members[0]
-            cluster.start().kvctl("put", "key", "value")
-            member.kill()
-            assert_refused(member, AFTER_NEXT, TOO_NEW)
-            upgrade(cluster, NEXT)
-            member.kill()
-            assert_refused(member, KVD, TOO_OLD)
-            upgrade(cluster, AFTER_NEXT)
-            assert cluster.kvctl("get", "key").stdout == "value"
+@pytest.mark.namespaces  # So the members can have their recorded addresses.
+@each_release
+def test_a_killed_cluster_starts(version, folder, stack, tolerate_slow_members):
+    recorded = unpack(CLUSTERS, version, folder)
+    facts = json.loads((folder / "cluster.json").read_text())
+    old_range = restorable_range(folder)
+    cluster = stack.enter_context(three_members(version, folder))
+    cluster.flags += backup_flags(folder)
+    roles = {}
+    for role, (name, peer_port, client_port) in facts["members"].items():
+        (member,) = [each for each in cluster.members if each.name == name]
+        member.peer_port, member.client_port = peer_port, client_port
+        shutil.move(folder / role, member.data_dir)
+        roles[role] = member
+    logs = {
+        role: [key for key in (OVERWRITTEN, UNDECIDED) if has_logged(member, key)] for role, member in roles.items()
+    }
+    assert logs == {"deposed": [OVERWRITTEN], "leader": [UNDECIDED], "follower": []}
+
+    # The follower comes last, as when the answers were recorded. If it won, the leader's last entries would be dropped.
+    for role in "leader", "deposed":
+        roles[role].start()
+    store = Store(roles["leader"])
+    roles["follower"].start()
+    for role, member in roles.items():
+        assert_same(cluster_answers(member, Store(member), version), recorded, f"the {role}")
+    values = {pair["key"]: pair.get("value") for pair in pairs(store)}
+    assert facts["acknowledged"] and all(values.get(b64(f"load/{n}")) == b64(str(n)) for n in facts["acknowledged"])
+    assert b64(UNDECIDED) in values and b64(OVERWRITTEN) not in values
+
+    assert "NOSPACE" in cluster.kvctl("alarm", "list").stdout
+    cluster.kvctl("alarm", "disarm")
+    with Cluster(1, QUICK_ELECTION) as fresh:
+        assert await_raised(cluster) == await_raised(fresh.start())
+    assert_accepts_a_write(store)
+    cluster.await_caught_up()
+    assert len(set(cluster.hashes())) == 1
+    assert_backup_continues(cluster, store, folder, old_range, answers(store))
+    cluster.status()
+    diagnosis = Client(roles["leader"], store.token).do("/kvd.v1.Admin/ClusterStatus")
+    assert len(diagnosis.members) == 3
+    # This test leaves out the file of declared users, from which the leader would recreate a lost user.
+    assert [each.summary for each in diagnosis.problems if "no --auth-users-file" not in each.summary] == []
 
 
-def test_a_release_that_is_too_new_leaves_a_restored_directory_alone():
-    with single() as source, single() as target:
-        source.start()
-        file = Store(source.members[0]).save(source.folder / "snapshot.db")
-        snapshot("restore", file, "--data-dir", target.members[0].data_dir)
-        assert_refused(target.members[0], AFTER_NEXT, TOO_NEW)
+def test_the_version_that_0_1_0_wrote_with_one_digit_is_read(folder, member):
+    # 0.1.0 left this behind when it stopped at a log entry that raised the version.
+    recorded = install("0.1.0", folder, member)
+    (member.data_dir / "member/STATE").write_text("state-000001 2\n")
+    member.start()
+    assert_opens(member, recorded)
 
 
-def test_a_release_that_is_too_old_or_too_new_cannot_join():
-    for running, joining, message in (
-        (NEXT, KVD, r"only supports cluster version \d+, but the cluster uses"),
-        (KVD, AFTER_NEXT, r"requires cluster version \d+ or later, but the cluster"),
-    ):
-        with single() as cluster:
-            upgrade(cluster, running)
-            cluster.program = joining
-            member, _ = join(cluster, "m2", "--learner")
-            assert member.await_exit() == 1
-            assert re.search(message, member.log())
+@pytest.mark.parametrize("flag", ["--client-cert-auth", "--listen-client-urls=https://127.0.0.1:1"])
+def test_data_of_0_2_0_does_not_start_without_a_protection_that_it_had(folder, member, flag):
+    # 0.2.0 obeyed flags beside etcd's --config-file. Later releases ignore them, as etcd does.
+    recorded = install("0.2.0", folder, member)
+    file = folder / "etcd.yaml"
+    file.write_text("".join(each[2:].replace("=", ": ", 1) + "\n" for each in member.arguments()))
+    member.arguments = lambda: [f"--config-file={file}"]
+    assert_refused(member, alias("etcd"), f"{flag.split('=')[0]} .*--config-file.*0.2.0", flag)
 
-
-def test_a_backup_that_is_too_new_is_not_restored():
-    with single() as cluster:
-        member, url = cluster.members[0], f"file://{cluster.folder}/backup"
-        cluster.flags += flags(url)
-        cluster.start().kvctl("put", "before", "1")
-        await_restorable(cluster, 2)
-        assert member.stop() == 0
-        upgrade(cluster, NEXT)  # The raise is in a segment, after a base that kvd can read.
-        cluster.kvctl("put", "after", "2")
-        await_restorable(cluster, 3)
-        file = Store(member).save(cluster.folder / "snapshot.db")
-
-        for command, source in ("snapshot", file), ("backup", url):
-            done = run(
-                BIN / "kvctl", command, "restore", source, f"--data-dir={cluster.folder}/to-{command}", check=False
-            )
-            assert done.returncode == 1
-            assert re.search(TOO_OLD, done.stderr)
-            with restoring(KVD, source) as restored:
-                restored.members[0].await_log(TOO_OLD)
-            with restoring(NEXT, source) as restored:
-                assert Store(restored.members[0]).revision() == 3
-
-
-def test_the_removal_of_the_last_old_member_warns_of_the_end_of_the_rollback(cluster):
-    version = await_raised(cluster)
-    upgraded, *old = cluster.members
-    assert upgraded.stop() == 0
-    cluster.program = NEXT
-    upgraded.start()
-
-    def removal(member):
-        done = cluster.kvctl("member", "remove", member.name, endpoints=upgraded.endpoint, check=False)
-        return done.returncode == 0 and done
-
-    for member, is_last in zip(old, (False, True)):
-        waits_for = [each.name for each in cluster.members[1:]]
-        await_condition(
-            f"an upgrade that waits for {waits_for}",
-            lambda: sorted(upgrade_status(cluster, endpoints=upgraded.endpoint).get("waits_for", [])) == waits_for,
-        )
-        assert ("cannot roll back" in await_condition("the removal", lambda: removal(member)).stderr) == is_last
-        assert member.await_exit() == 0
-        cluster.members.remove(member)
-    assert await_raised(cluster) == version + 1
+    member.start()
+    Store(member)  # Waits until it serves, by when it has raised the cluster version.
+    assert member.stop() == 0
+    member.start(flag)  # The data is no longer that of 0.2.0.
+    assert_opens(member, recorded)

@@ -242,6 +242,7 @@ cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
                                     .config_hash = {},
                                     .version = config.version,
                                     .max_cluster_version = config.max_cluster_version,
+                                    .min_cluster_version = kMinClusterVersion,
                                     .cluster_exists = options_.bootstrap.cluster_exists,
                                     .backup = disk_.backup(),
                                     .log_corrupt = disk_.log_corrupt(),

@@ -9,7 +9,6 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "proto/internal/protocol.h"
-#include "server/kv/cluster_version.h"
 #include "server/member/cluster/hello.h"
 #include "storage/snapshot/restore.h"
 
@@ -30,6 +29,15 @@ bool SameInitialMembers(const InitialMembers& left, const InitialMembers& right)
            a.max_cluster_version() == b.max_cluster_version() &&
            a.restore_above() == b.restore_above();
   });
+}
+
+// Fails if `peer`, a NodeStatus or InitialMember, could never connect to this process as a member.
+absl::Status CheckRelease(const auto& peer, const BootstrapOptions& options) {
+  if (peer.max_cluster_version() >= options.min_cluster_version) return absl::OkStatus();
+  return FailedPrecondition(
+      "incompatible versions: \"{}\" runs a release that is too old for kvd {} on \"{}\"; install "
+      "the same release on all members",
+      peer.name(), options.version, options.name);
 }
 
 // Several error messages tell the operator to empty the data directory. If the directory holds a
@@ -221,7 +229,7 @@ JoinRequest Bootstrap::MakeJoinRequest() const {
   request.mutable_client_urls()->Assign(options_.client_urls.begin(), options_.client_urls.end());
   request.set_version(options_.version);
   request.set_max_cluster_version(options_.max_cluster_version);
-  request.set_min_cluster_version(kMinClusterVersion);
+  request.set_min_cluster_version(options_.min_cluster_version);
   request.set_token_hash(options_.token_hash);
   request.set_added(!discovery_);
   if (!discovery_) return request;
@@ -366,6 +374,7 @@ absl::Status Bootstrap::CheckPeer(const Peer& peer, const NodeStatus& node_statu
                               Source());
   }
   RETURN_IF_ERROR(CheckProtocol(node_status.protocol_min(), node_status.protocol_max()));
+  RETURN_IF_ERROR(CheckRelease(node_status, options_));
   if (StateOf(node_status) == State::kHalted)
     return FailedPrecondition("is HALTED; see its log for the reason");
   if (StateOf(node_status) == State::kRemoved) {
@@ -690,6 +699,7 @@ absl::Status Bootstrap::CheckRecord(const BootstrapRecord& record) const {
   std::set<uint64_t> ids;
   std::set<std::string> uuids;
   for (const InitialMember& initial_member : record.initial_members()) {
+    RETURN_IF_ERROR(CheckRelease(initial_member, options_));
     ids.insert(initial_member.member_id());
     uuids.insert(initial_member.node_uuid());
   }

@@ -88,7 +88,8 @@ struct BootstrapOptions {
   std::string config_hash;  // The result of HashConfiguration. Empty under discovery.
   std::string version;
   uint32_t max_cluster_version = 1;
-  bool cluster_exists = false;  // --initial-cluster-state=existing
+  uint32_t min_cluster_version = 0;  // Every initial member must support this version.
+  bool cluster_exists = false;       // --initial-cluster-state=existing
   // Describes the backup that was restored into the data directory, or is empty if there is none.
   // With a backup, the process creates a new cluster even if `cluster_exists` is set.
   std::string backup{};

@@ -4,6 +4,7 @@
 #include "server/member/cluster/bootstrap.h"
 
 #include <catch2/catch_test_macros.hpp>
+#include <catch2/generators/catch_generators.hpp>
 #include <functional>
 #include <string>
 #include <vector>
@@ -102,6 +103,21 @@ TEST_CASE("a founder refuses records that do not fit, and keeps what it promised
     CHECK_FALSE(output.persist.has_value());
     CHECK(bootstrap.identity().state == State::kBlank);
   }
+}
+
+TEST_CASE("no cluster is bootstrapped together with a release that is too old") {
+  const uint32_t theirs = GENERATE(0U, 4U);
+  const bool too_old = theirs == 0;
+  BootstrapOptions options = ListOptions("b");
+  options.max_cluster_version = 5;
+  options.min_cluster_version = 4;
+  OnDisk bootstrap(options, BlankB(), 1);
+  BootstrapRecord record = RecordOf(7, 1);
+  record.mutable_initial_members(0)->set_max_cluster_version(theirs);
+  record.mutable_initial_members(1)->set_max_cluster_version(5);
+  const Bootstrap::Output output = bootstrap.OnPrepareRequest(record);
+  CHECK(HasText(Message(output.verdict), "incompatible versions") == too_old);
+  CHECK((bootstrap.identity().state == State::kBlank) == too_old);
 }
 
 TEST_CASE("a promise binds to the disk that asked for it") {

@@ -558,12 +558,13 @@ void Replica::RaiseClusterVersion() {
   if (!options_.raise_cluster_version || !leads || shutdown_) return;
   const bool is_new_term = version_check_term_ != core_.term();
   version_check_term_ = core_.term();
-  // Don't propose again while an earlier proposal from this term may still be pending.
-  if (!is_new_term && loop_->Now() < raise_deadline_) return;
   const uint32_t version = VersionOfAllMembers();
+  // Don't repeat a proposal from this term while it may still be pending.
+  if (!is_new_term && version <= proposed_version_ && loop_->Now() < raise_deadline_) return;
   std::optional<std::string> command = options_.raise_cluster_version(version);
   if (!command) return;
-  spdlog::info("all members support version {}; raising the cluster version", version);
+  spdlog::info("all compatible members support version {}; raising the cluster version", version);
+  proposed_version_ = version;
   raise_deadline_ = loop_->Now() + kRaiseVersionTimeout;
   // Don't forward the command, because another leader must make its own decision.
   proposals_->AddFirst(

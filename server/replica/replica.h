@@ -216,6 +216,7 @@ class Replica {
   // The deadline of the last proposal to raise the cluster version, and the last term in which this
   // member checked whether to raise it.
   absl::Duration raise_deadline_ ABSL_GUARDED_BY(*loop_);
+  uint32_t proposed_version_ ABSL_GUARDED_BY(*loop_) = 0;
   Term version_check_term_ ABSL_GUARDED_BY(*loop_) = 0;
   Index reported_commit_ ABSL_GUARDED_BY(*loop_) = 0;  // The last index passed to on_committed.
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);

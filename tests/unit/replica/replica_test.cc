@@ -621,6 +621,18 @@ TEST_CASE("the leader raises the cluster's version when all members have announc
   CHECK(Count(cluster.machine(leader).commands(), "version 1") == 1);
 }
 
+TEST_CASE("a higher version is proposed without waiting for the earlier proposal's deadline") {
+  ReplicaOptions options;
+  options.bootstrap_record_version = 0;
+  options.raise_cluster_version = [](uint32_t version) -> std::optional<std::string> {
+    return "version " + std::to_string(version);
+  };
+  Cluster cluster({1}, options);
+  cluster.AwaitLeader();
+  cluster.runtime.RunFor(absl::Seconds(2));
+  CHECK(cluster.machine(1).commands() == std::vector<std::string>{"version 0", "version 1"});
+}
+
 TEST_CASE("the founding version precedes the writes that have waited for the first leader") {
   ReplicaOptions options;
   options.bootstrap_record_version = 3;

@@ -1898,14 +1898,6 @@ std::set<int> NumbersIn(const std::string& text, const std::regex& pattern) {
 
 constexpr VoteRequest kAsks{.last = {.index = 100, .term = 8}, .cause = CampaignCause::kTimeout};
 
-size_t VotesOf(BareCluster& cluster, MemberId id) {
-  FinishWrites(cluster, id);
-  return static_cast<size_t>(
-      std::ranges::count_if(cluster.record(id).sent, [](const Envelope& envelope) {
-        return envelope.message == Message(VoteReply{.vote = Vote::kGranted});
-      }));
-}
-
 TEST_CASE("90 a restarted member votes at once, but waits before it campaigns") {
   Options options;
   options.startup_ticks = 25;  // More than any election timeout.

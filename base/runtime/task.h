@@ -4,7 +4,7 @@
 // invoked the callback. It must therefore not block, hold a mutex across a co_await, or touch state
 // that belongs to a loop.
 //
-// Because g++ 12 miscompiles some uses of co_await, only use it at the start of a statement, an
+// Because GCC has miscompiled other uses of co_await, only use it at the start of a statement, an
 // initializer or a co_return value, and don't brace-initialize a struct in its operand.
 #pragma once
 
@@ -69,7 +69,7 @@ class [[nodiscard]] CallbackAwaiter : public std::suspend_always {
 // shutdown, the coroutine is destroyed, and so are the coroutines that await it.
 template <typename T, typename Start>
 CallbackAwaiter<T, Start> Await(Start start) {
-  static_assert(std::is_trivially_destructible_v<Start>, "use [&]: g++ 12 destroys copies twice");
+  static_assert(std::is_trivially_destructible_v<Start>, "capture by reference: use [&]");
   return CallbackAwaiter<T, Start>(start);
 }
 

@@ -15,6 +15,7 @@
 #include "base/log_limit.h"
 #include "base/text.h"
 #include "proto/quota_share.h"
+#include "server/kv/cluster_version.h"
 #include "server/replica/forward.h"
 #include "storage/disk/disk_space.h"
 
@@ -307,7 +308,11 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
                fmt::format("member {} has {}", name, health_stats.slow_description()),
                HowToSpeedUp(health_stats));
   }
-  if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
+  if (member.machine_version() != 0 && member.machine_version() < kMinClusterVersion) {
+    AddProblem(cluster, Problem::WARNING,
+               fmt::format("member {} runs a release that is too old for the others", name),
+               "Stop it, install the release of the other members, and start it again.");
+  } else if (member.leader_id() == 0 && cluster.spare_voters() >= 0 && HasLeader(cluster)) {
     AddProblem(
         cluster, Problem::WARNING,
         fmt::format("member {} has no leader, so its clients cannot write", name),
@@ -614,9 +619,10 @@ kvd::v1::Upgrade DiagnoseUpgrade(const Cluster& cluster, uint32_t cluster_versio
   for (const MemberStatus& member : cluster.members()) {
     if (is_newer(member)) continue;
     upgrade.add_waits_for(member.name());
-    // Only a reachable member with the old version proves that a rollback is possible. One that is
-    // down may already have been upgraded.
-    if (confirmed && Answers(member)) upgrade.set_rollback_possible(true);
+    // Only a reachable member with the cluster's version proves that a rollback is possible. One
+    // that is down may already have been upgraded, and an older one can't read the others' data.
+    if (confirmed && Answers(member) && member.machine_version() == cluster_version)
+      upgrade.set_rollback_possible(true);
   }
   return upgrade;
 }

@@ -98,6 +98,11 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
     member(2)->set_leader_id(0);
     expected = {"member m2 has no leader, so its clients cannot write"};
   }
+  SECTION("one member is refused for its old release") {
+    member(2)->set_leader_id(0);
+    member(2)->set_machine_version(3);
+    expected = {"member m2 runs a release that is too old for the others"};
+  }
   SECTION("only the alarms of the newest state count") {
     member(1)->add_alarms()->set_type("NOSPACE");
     member(2)->set_applied_index(50'000);
@@ -132,7 +137,8 @@ TEST_CASE("the diagnosis names each problem, the critical ones first") {
 
 TEST_CASE("a rollback is promised only while the machine version cannot have risen") {
   constexpr uint32_t kDown = 0;
-  const auto diagnose = [](const std::vector<uint32_t>& releases, bool confirmed) {
+  const auto diagnose = [](const std::vector<uint32_t>& releases, bool confirmed,
+                           uint32_t cluster_version = 1) {
     kvd::v1::ClusterStatusResponse cluster;
     for (const uint32_t version : releases) {
       MemberStatus& member = *cluster.add_members();
@@ -141,7 +147,7 @@ TEST_CASE("a rollback is promised only while the machine version cannot have ris
       member.set_machine_version(version);
     }
     const std::string text =
-        DiagnoseUpgrade(cluster, /*cluster_version=*/1, confirmed).ShortDebugString();
+        DiagnoseUpgrade(cluster, cluster_version, confirmed).ShortDebugString();
     return text.substr(text.find("machine_version"));  // Newer releases of protobuf add a prefix.
   };
   CHECK(diagnose({1, 1, kDown}, true) == "machine_version: 1");
@@ -150,6 +156,7 @@ TEST_CASE("a rollback is promised only while the machine version cannot have ris
   CHECK(diagnose({2, 2, 1}, false) == begun + R"( waits_for: "m3")");
   CHECK(diagnose({2, 2, kDown}, true) == begun + R"( waits_for: "m3")");
   CHECK(diagnose({2, 2, 2}, true) == begun);
+  CHECK(diagnose({5, 5, 3}, true, 4) == R"(machine_version: 4 in_progress: true waits_for: "m3")");
 }
 
 TEST_CASE("the diagnosis of the backup trusts the member that knows the most") {

@@ -113,6 +113,11 @@ LoneMember::LoneMember(Options options, Cluster cluster)
   ReplicaOptions replica;
   replica.tick = absl::Milliseconds(20);
   replica.data_dir = directory_.path();
+  replica.bootstrap_record_version = kMaxClusterVersion;
+  replica.raise_cluster_version = [this](uint32_t version) -> std::optional<std::string> {
+    if (machine_->cluster_version() >= version) return std::nullopt;
+    return RaiseClusterVersion(version);
+  };
   replica_ = std::make_unique<Replica>(LocalIdentity{.cluster_id = kClusterId,
                                                      .member_id = kId,
                                                      .name = "lone",

@@ -624,14 +624,17 @@ TEST_CASE("a deletion that needs too much memory fails and deletes nothing") {
     grpc::ClientContext context;
     REQUIRE(member.kv().Txn(&context, txn, &response).ok());
   }
+  // In a transaction, even root is bound by the limit.
   const auto erase = [&member](const std::string& end) {
-    DeleteRangeRequest request;
+    TxnRequest txn;
+    DeleteRangeRequest& request = *txn.add_success()->mutable_request_delete_range();
     request.set_key("k");
     request.set_range_end(end);
-    DeleteRangeResponse response;
+    TxnResponse response;
     grpc::ClientContext context;
-    const grpc::Status status = member.kv().DeleteRange(&context, request, &response);
-    return status.ok() ? fmt::format("{}", response.deleted()) : Show(status);
+    const grpc::Status status = member.kv().Txn(&context, txn, &response);
+    if (!status.ok()) return Show(status);
+    return fmt::format("{}", response.responses(0).response_delete_range().deleted());
   };
   CHECK(erase("l").find("delete them in parts") != std::string::npos);
   CHECK(member.store().applied_state().keys == 8000);

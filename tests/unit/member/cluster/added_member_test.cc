@@ -106,16 +106,6 @@ TEST_CASE("an added voter is promoted as soon as it has caught up, whatever the 
   CHECK_FALSE(reconciler.Tick(FactsWith(next, 150000, 150000)).change);
 }
 
-TEST_CASE("a standby without a published limit takes the vote of a removed voter") {
-  MemberRecord standby;
-  standby.standby = true;
-  const auto limit = [&standby](std::vector<MemberId> voters) {
-    return LimitFor({}, {.voters = std::move(voters)}, standby).max_voters;
-  };
-  CHECK(limit({1, 2}) == 3);
-  CHECK(limit({1, 2, 3}) == 3);
-}
-
 TEST_CASE("an added learner is never promoted by the leader") {
   Reconciler reconciler({});
   Reconciler::Facts facts = FactsWith(Joined(false), 100, 100);

@@ -13,9 +13,9 @@ their output is discarded, so `helm template` and Argo CD render exactly what `h
 {{- $other := dict -}}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
   {{- $ofRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
-  {{- if and $ofRelease (dig "spec" "template" "metadata" "annotations" "kvd/settings" "" .) -}}
+  {{- $sameAlias := regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .) -}}
+  {{- if and $ofRelease (or $sameAlias (dig "spec" "template" "metadata" "annotations" "kvd/settings" "" .)) -}}
     {{- /* A renamed alias looks just like a second one, so a second cluster has to be named explicitly. */ -}}
-    {{- $sameAlias := regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (dig "metadata" "labels" "helm.sh/chart" "" .) -}}
     {{- if eq .metadata.name $name }}{{ $installed = . }}{{ else if or $sameAlias (not $.Values.fullnameOverride) }}{{ $other = . }}{{ end -}}
   {{- end -}}
 {{- end -}}

@@ -3,6 +3,7 @@
 KVD_REWRITE=1 rewrites the golden files; read the difference before you commit it.
 """
 
+import contextlib
 import json
 import os
 import pathlib
@@ -842,3 +843,21 @@ def leaves(values, path=()):
             yield from leaves(value, (*path, key))
         else:
             yield (*path, key)
+
+
+@pytest.mark.parametrize("chart_label, refused", [("kvd-0.2.0", True), ("postgresql-16.0.0", False)])
+def test_a_new_name_does_not_replace_a_cluster_whose_pods_have_no_settings_annotation(folder, chart_label, refused):
+    installed = render({"fullnameOverride": "store"})["StatefulSet", "store"]
+    del installed["spec"]["template"]["metadata"]["annotations"]
+    installed["metadata"]["annotations"] = {"meta.helm.sh/release-name": "kvd"}
+    installed["metadata"]["labels"]["helm.sh/chart"] = chart_label
+    # `helm template` has no API server, so this copy of the chart looks up its StatefulSets in a file.
+    chart = shutil.copytree(CHART, folder / "kvd")
+    (chart / "installed.json").write_text(json.dumps({"items": [installed]}))
+    checks = chart / "templates/_upgrade.tpl"
+    lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace ""'
+    checks.write_text(checks.read_text().replace(lookup, '.Files.Get "installed.json" | fromJson'))
+
+    with pytest.raises(Refused, match="would replace the cluster store") if refused else contextlib.nullcontext():
+        template(chart=chart, extra=["--is-upgrade"])
+    assert ("StatefulSet", "store") in render({"fullnameOverride": "store"}, chart=chart, extra=["--is-upgrade"])

@@ -20,7 +20,8 @@ EXEMPT = Path(".ci/lint-exempt.txt")
 BUILD = Path("build/lint-all")
 INCLUDE_FOLDERS = (Path(), Path("client/include"))
 TOOLS = Path(__file__).resolve().parent.parent / "build/tools/bin"
-LANGUAGES = {".h": "c++", ".cc": "c++", ".c": "c", ".py": "python", ".pyi": "python", ".go": "go", ".sh": "shell"}
+LANGUAGES = {".c": "c", ".py": "python", ".pyi": "python", ".go": "go", ".sh": "shell", ".bash": "shell"}
+LANGUAGES |= dict.fromkeys((".h", ".hpp", ".cc", ".cpp", ".cxx"), "c++")
 
 # Each check yields the reports of its failures.
 Reports = Iterator[str]
@@ -52,7 +53,7 @@ def language(path: Path) -> str | None:
 
 
 def is_python_test(path: Path) -> bool:
-    return "tests" in path.parts or any(map(path.match, ("*_test.py", "test_*.py", "conftest.py")))
+    return "tests" in path.parts or any(map(path.match, ("*_test.py", "conftest.py")))
 
 
 def mypy(files: Sequence[Path], exempt: set[Path]) -> Reports:

@@ -108,10 +108,11 @@ def test_a_bad_file_fails_unless_it_is_exempt(repository, name, text, finding):
     "name, text, finding",
     [
         ("tests/a_test.cc", "int  good_name;\n", "clang-format"),
+        ("server/a.cpp", "int  good_name;\n", "clang-format"),
         ("tests/a_test.py", "import os\n", "F401"),
         ("tests/script", "#!/usr/bin/env python3\nimport os\n", "F401"),
     ],
-    ids=["clang_format", "ruff", "ruff_interpreter"],
+    ids=["clang_format", "cpp_suffix", "ruff", "ruff_interpreter"],
 )
 def test_clang_format_and_ruff_have_no_exemptions(repository, name, text, finding):
     repository.write({name: text})

@@ -1,4 +1,5 @@
 # Below, <name> stands for the base name of the objects that the chart creates: kvd for a release named kvd.
+# An empty value keeps its default. Only in `resources`, the security contexts and the dashboard's labels does it remove the default.
 
 ## Common settings
 
@@ -38,7 +39,7 @@ persistence:
   retentionPolicy: {whenDeleted: Retain}
 
 resources:
-  # -- Resource requests for each member.
+  # -- Resource requests for each member. None may exceed its limit.
   requests: {cpu: 250m, memory: 512Mi}
   # -- Resource limits for each member. kvd sizes its caches to fit the memory limit. Avoid a CPU limit,
   # because a throttled member misses heartbeats and causes elections.
@@ -249,10 +250,10 @@ recovery: {forceNewCluster: {pod: "", cluster: ""}}
 
 # -- With mode `soft`, the scheduler prefers to put members on different nodes, but doesn't guarantee it. With
 # `hard`, they never share a node, and a pod that can't get a node of its own stays Pending. Spreading across
-# zones is always soft (best effort). Setting `topologySpreadConstraints` turns off `spread`, even in mode `hard`.
+# zones is always soft (best effort).
 spread: {mode: soft, zoneKey: topology.kubernetes.io/zone}
 
-# -- The pods' `topologySpreadConstraints`. If set, `spread` is ignored.
+# -- The pods' `topologySpreadConstraints`. They replace the soft rules of `spread`, but mode `hard` still applies.
 topologySpreadConstraints: []
 
 # -- The pods' `affinity`. `spread` adds its own rule to any `podAntiAffinity` rules that you set here.

@@ -92,18 +92,22 @@ annotations:
 {{- with uniq $secrets }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
-{{/* Converts a size such as 10Gi to bytes. The API server writes 1.1Gi in thousandths, with the unit m. */}}
-{{- define "kvd.bytes" -}}
-{{- /* Numbers in a values file are floats. Printed directly, a large one would become 4.29e+09. */ -}}
-{{- $text := ternary (printf "%d" (int64 .)) (toString .) (kindIs "float64" .) -}}
-{{- $units := dict "m" 0.001 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "k" 1000 "M" 1000000 "G" 1000000000 "T" 1000000000000 -}}
-{{- $unit := regexFind "[A-Za-z]+$" $text -}}
-{{- $number := trimSuffix $unit $text -}}
-{{- if $unit -}}
-{{- mulf (float64 $number) (index $units $unit) | floor | int64 -}}
-{{- else -}}
-{{- int64 $number -}}
+{{/* A quantity as the user wrote it. Numbers in a values file are floats, and a large one would print as 4.29e+09. */}}
+{{- define "kvd.quantityText" -}}
+{{- ternary (toJson .) (toString .) (kindIs "float64" .) -}}
 {{- end -}}
+
+{{/* Converts a Kubernetes quantity such as 250m or 10Gi to a decimal number. */}}
+{{- define "kvd.quantity" -}}
+{{- $text := include "kvd.quantityText" . -}}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 -}}
+{{- $unit := regexFind "[A-Za-z]+$" $text -}}
+{{- mulf (trimSuffix $unit $text) (index $units $unit) | printf "%f" -}}
+{{- end -}}
+
+{{/* Converts a size to whole bytes. The API server writes 1.1Gi in thousandths, with the unit m. */}}
+{{- define "kvd.bytes" -}}
+{{- include "kvd.quantity" . | floor | int64 -}}
 {{- end -}}
 
 {{/* Converts a duration such as 2m30s to seconds. */}}
@@ -135,14 +139,16 @@ job="{{ $namespace }}/{{ $name }}", namespace="{{ $namespace }}"
 {{- define "kvd.spread" -}}
 {{- $affinity := deepCopy (default dict .Values.affinity) -}}
 {{- $constraints := .Values.topologySpreadConstraints -}}
+{{- $members := dict "matchLabels" (include "kvd.selector" . | fromYaml) -}}
+{{- $hard := eq .Values.spread.mode "hard" -}}
 {{- if not $constraints -}}
-  {{- $members := dict "matchLabels" (include "kvd.selector" . | fromYaml) -}}
   {{- range list .Values.spread.zoneKey "kubernetes.io/hostname" -}}
     {{- $constraints = append $constraints (dict "maxSkew" 1 "topologyKey" . "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $members) -}}
   {{- end -}}
+{{- end -}}
+{{- if or $hard (not .Values.topologySpreadConstraints) -}}
   {{- /* The scheduler ignores both constraints on a node without a zone, so add an anti-affinity as well. */ -}}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $members -}}
-  {{- $hard := eq .Values.spread.mode "hard" -}}
   {{- $field := printf "%sDuringSchedulingIgnoredDuringExecution" (ternary "required" "preferred" $hard) -}}
   {{- $rule := ternary $term (dict "weight" 100 "podAffinityTerm" $term) $hard -}}
   {{- $rules := default dict $affinity.podAntiAffinity -}}

@@ -9,6 +9,14 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) -}}
 {{- fail (printf "%s is not a valid name for a Service: it must start with a letter and contain only a-z, 0-9 and -; set fullnameOverride" $name) -}}
 {{- end -}}
+{{- /* Kubernetes accepts such a StatefulSet, but then fails to create its pods. */ -}}
+{{- $resources := $v.resources | default dict -}}
+{{- range $resource, $limit := $resources.limits -}}
+{{- $request := get ($resources.requests | default dict) $resource -}}
+{{- if and $request $limit (gt (include "kvd.quantity" $request | float64) (include "kvd.quantity" $limit | float64)) -}}
+{{- fail (printf "resources.requests.%[1]s=%[2]s exceeds resources.limits.%[1]s=%[3]s; set both, because the chart may have a default for the other" $resource (include "kvd.quantityText" $request) (include "kvd.quantityText" $limit)) -}}
+{{- end -}}
+{{- end -}}
 {{- $flags := include "kvd.flags" . | fromYaml -}}
 {{- $maxVoters := get $flags "max-voters" | default 7 | int64 -}}
 {{- if and (gt (int64 $v.replicaCount) $maxVoters) (not (get $flags "standby-learners")) -}}

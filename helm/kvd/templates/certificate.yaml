@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- if .Values.tls.client.issuerRef }}
 apiVersion: cert-manager.io/v1
 kind: Certificate

@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 # Records which cluster the volumes belong to. The members write it. It has no data here, so that
 # helm and kubectl apply never overwrite what the members wrote.
 apiVersion: v1

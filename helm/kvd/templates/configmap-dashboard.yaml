@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- $settings := .Values.metrics.dashboard }}
 {{- if $settings.enabled }}
 {{- /* The dashboard shows only this release. So of its variables, it keeps only the first: the data source. */}}

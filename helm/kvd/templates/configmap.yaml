@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 # Settings that members reload while they are running. Changes reach them within two minutes, without a
 # restart.
 apiVersion: v1

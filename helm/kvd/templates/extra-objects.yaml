@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- define "kvd.extraObjects" }}
 {{- range .Values.extraObjects }}
 ---

@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 # Evicts one pod at a time, whatever the number of members. Each member also checks before it stops
 # whether the others keep their quorum. A single pod can always be evicted.
 apiVersion: policy/v1

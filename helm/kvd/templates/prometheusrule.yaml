@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- $settings := .Values.metrics.prometheusRule }}
 {{- /* A release without members was stopped on purpose. */}}
 {{- if and $settings.enabled (gt (int .Values.replicaCount) 0) }}

@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- if .Values.rbac.create }}
 {{- $name := include "kvd.fullname" . }}
 # Access to named objects only. No permission to create or list objects. The rules do not depend on

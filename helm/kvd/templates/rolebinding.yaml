@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- if .Values.rbac.create }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- /*
 The volumes have a copy of the peer key but not of the other secrets, so those must outlive a rollback and an
 uninstall. All of them exist whether used or not, because Helm 3 can't roll back to an object that exists but isn't

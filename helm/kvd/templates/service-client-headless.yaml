@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 # The addresses of all ready members, for clients that balance the load themselves.
 apiVersion: v1
 kind: Service

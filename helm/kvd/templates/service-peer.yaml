@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 # DNS names of all pods for the members. Includes pods that are not ready, because members must find
 # each other before they can be ready.
 apiVersion: v1

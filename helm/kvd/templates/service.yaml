@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 # Connects clients to any ready member.
 apiVersion: v1
 kind: Service

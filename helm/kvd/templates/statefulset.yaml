@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- include "kvd.validate" . -}}
 {{- $_ := include "kvd.validateUpgrade" . -}}
 apiVersion: apps/v1

@@ -1,3 +1,4 @@
+{{- include "kvd.restoreDefaults" . -}}
 {{- define "kvd.testSpec" -}}
 spec:
   restartPolicy: Never

@@ -265,7 +265,9 @@ def check_method(prepared, root, alarm, user, client, path):
     request = OTHER_REQUESTS.get(name, BY_KEYS.get(name, {}))
     answer = refusal(client, path, request)
     where = f"{path} by {user} at {client.member.name} with alarm {alarm}"
-    if not refused:
+    if name == "RecoverPlan":  # Declared, but not served.
+        assert answer.startswith("unknown method"), where
+    elif not refused:
         assert answer not in (ANONYMOUS, INVALID, DENIED), where
     elif not (client.member.name == "learner" and answer == "etcdserver: rpc not supported for learner"):
         assert answer == ("election: observe closed early" if (name, user) == ("Observe", "other") else refused), where

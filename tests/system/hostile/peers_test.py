@@ -104,7 +104,7 @@ def call(method, sender, to, body=b""):
 
 def forward(sender, to, commands):
     proposals = [{"command": serialized(command), "deadline_ms": 5000} for command in commands]
-    return call("propose", sender, to, internal.ProposeRequest(proposals=proposals))
+    return call("propose-in-term", sender, to, internal.ProposeRequest(proposals=proposals))
 
 
 def pretend(siege, message=None, more=b""):
@@ -223,7 +223,7 @@ def test_messages_with_millions_of_fields():
         for path, message in (
             (EXCHANGE, field(2, field(1, b"") * count)),
             (ASK, field(15, 1) * count),
-            (ASK, call("propose", 1, identity_of(leader), field(2, b"") * count)),
+            (ASK, call("propose-in-term", 1, identity_of(leader), field(2, b"") * count)),
             (ASK, internal.Call(method="join", body=field(6, b"") * count)),
         ):
             with contextlib.suppress(OSError), Stream(leader.peer_port, path, message) as stream:

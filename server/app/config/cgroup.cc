@@ -40,6 +40,8 @@ void ReadGroup(const ReadText& read_file, std::string_view controller, std::stri
   if (version2 || controller == "memory") {
     const auto bytes = number(version2 ? "memory.max" : "memory.limit_in_bytes");
     if (bytes && *bytes < kUnlimitedMemoryThreshold) LowerLimit(limits.memory_bytes, bytes);
+    // Above memory.high (systemd's MemoryHigh=), the kernel stalls a process instead of killing it.
+    if (version2) LowerLimit(limits.memory_bytes, number("memory.high"));
   }
   if (version2 || controller == "cpu") {
     const auto quota = number(version2 ? "cpu.max" : "cpu.cfs_quota_us");

@@ -169,6 +169,16 @@ void FillLimits(const ConfigSources& sources, Config& config) {
   }
   // By default, do not busy-poll under a CPU limit, because the kernel would throttle the process.
   config.busy_poll = config.busy_poll.value_or(!limits.millicpus && config.services.processors > 1);
+  // Clients may use a quarter of the limit, so a larger setting would end in an out-of-memory kill.
+  if (limits.memory_bytes &&
+      config.memory_bytes > std::max(*limits.memory_bytes / 4 * 3, kMinMemoryBytes)) {
+    config.warnings.push_back(
+        fmt::format("--memory-bytes={} is more than 75% of the memory limit of {} bytes, so the "
+                    "default is used "
+                    "instead; lower the setting or raise the limit",
+                    config.memory_bytes, *limits.memory_bytes));
+    config.memory_bytes = 0;
+  }
   if (config.memory_bytes != 0) return;
   config.memory_bytes =
       limits.memory_bytes

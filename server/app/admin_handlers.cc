@@ -1,5 +1,7 @@
 #include "server/app/admin_handlers.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <functional>
@@ -73,9 +75,24 @@ kvd::v1::MemberSettings SettingsOf(const Config& config) {
   return settings;
 }
 
+// Returns the warning for a running member that has --restore-from, or nothing. The flag is either
+// left over from a restore, or was set in the hope of overwriting the data. The URL isn't quoted,
+// because the console shows warnings to everybody.
+std::string UnusedRestoreWarning(const Config& config) {
+  if (config.node.restore.from.empty()) return "";
+  const bool in_pod = !config.discovery.statefulset.empty();
+  return fmt::format(
+      "{} have no effect on a cluster that already has data. If the restore is done, remove them. "
+      "To replace the data with a backup, see docs/operate/{}",
+      in_pod ? "the --restore-* flags (restore values in the Helm chart)" : "the --restore-* flags",
+      in_pod ? "kubernetes-recovery.md#undo-a-bad-write" : "backup.md#restore-the-cluster");
+}
+
 void DescribeProcess(Node* node, const PortSecurity* security,
-                     const kvd::v1::MemberSettings& settings, kvd::v1::MemberStatus& status) {
+                     const kvd::v1::MemberSettings& settings, const std::string& restore_warning,
+                     kvd::v1::MemberStatus& status) {
   *status.mutable_settings() = settings;
+  if (!restore_warning.empty()) status.add_warnings(restore_warning);
   node->DescribeTasks(status);
   status.set_weak_peer_port(security->WhyPeerPortIsWeaker(node->store().users()->enabled));
   for (const std::string& warning : security->warnings()) {
@@ -101,6 +118,23 @@ void DescribeProcess(Node* node, const PortSecurity* security,
 template <typename Response>
 Completion<absl::StatusOr<Response>> GuaranteeAnswer(api::Done<Response> done) {
   return {std::move(done), Unavailable("the process is stopping")};
+}
+
+// Adds the cluster that the bootstrap marker names to `response`, and answers with it.
+void AnswerWithMarkedCluster(cluster::BootstrapMarkerStore* store,
+                             kvd::v1::RecoveryFactsResponse response,
+                             Completion<absl::StatusOr<kvd::v1::RecoveryFactsResponse>> caller) {
+  using cluster::BootstrapMarker;
+  auto answer = [response = std::move(response), caller = std::move(caller)](
+                    const absl::StatusOr<BootstrapMarker>& marker) mutable {
+    if (marker.ok()) {
+      const bool formed = marker->phase == BootstrapMarker::Phase::kFormed;
+      response.set_marked_cluster_id(formed ? marker->cluster_id : 0);
+    }
+    caller.Answer(std::move(response));
+  };
+  if (store == nullptr) return answer(BootstrapMarker());
+  store->Read(std::move(answer));
 }
 
 }  // namespace
@@ -139,7 +173,7 @@ api::AdminHandlers ForAnonymousCallers(const Config& config, api::AdminHandlers 
 }
 
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
-                                     const Config& config) {
+                                     cluster::BootstrapMarkerStore* marker, const Config& config) {
   api::AdminHandlers handlers;
   handlers.node_status = [node, security](api::Done<kvd::v1::NodeStatusResponse> done) {
     node->ReadNodeStatus([node, security, caller = GuaranteeAnswer(std::move(done))](
@@ -150,15 +184,15 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
       caller.Answer(std::move(response));
     });
   };
-  handlers.recovery_facts = [node, deployment = DeploymentOf(config)](
+  handlers.recovery_facts = [node, marker, deployment = DeploymentOf(config)](
                                 const api::Call& call,
                                 api::Done<kvd::v1::RecoveryFactsResponse> done) {
-    auto answer = [node, deployment, caller = GuaranteeAnswer(std::move(done))](
+    auto answer = [node, marker, deployment, caller = GuaranteeAnswer(std::move(done))](
                       const cluster::RecoveryFacts& facts) mutable {
       kvd::v1::RecoveryFactsResponse response = cluster::ToApi(facts);
       *response.mutable_self() = OwnNodeStatus(*node, *facts.processes.front().node_status);
       *response.mutable_deployment() = deployment;
-      caller.Answer(std::move(response));
+      AnswerWithMarkedCluster(marker, std::move(response), std::move(caller));
     };
     // Spend at most half of the call's timeout on reading the backup.
     node->GatherFacts(std::min(BackupSurvey::kTimeout, call.timeout / 2), std::move(answer));
@@ -173,7 +207,8 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
   handlers.why_joins_bypass_auth = [security] {
     return security->WhyPeerPortIsWeaker(/*auth_enabled=*/true);
   };
-  handlers.describe = std::bind_front(DescribeProcess, node, security, SettingsOf(config));
+  handlers.describe = std::bind_front(DescribeProcess, node, security, SettingsOf(config),
+                                      UnusedRestoreWarning(config));
   return handlers;
 }
 

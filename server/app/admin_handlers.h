@@ -18,9 +18,9 @@ std::string WithoutBackupUrl(const Config& config, std::string text);
 // outlive the handlers.
 api::AdminHandlers ForAnonymousCallers(const Config& config, api::AdminHandlers handlers);
 
-// Both pointers must outlive the handlers. Calls that the node drops while it stops are answered
-// with an error.
+// The pointers must outlive the handlers, and `marker` is null if the platform has none. Calls that
+// the node drops while it stops are answered with an error.
 api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
-                                     const Config& config);
+                                     cluster::BootstrapMarkerStore* marker, const Config& config);
 
 }  // namespace kv

@@ -198,7 +198,8 @@ api::AdminOptions Server::MakeAdminOptions() {
 }
 
 api::AdminHandlers Server::MakeHandlers() {
-  api::AdminHandlers handlers = MakeAdminHandlers(&node_, &security_, config_);
+  api::AdminHandlers handlers =
+      MakeAdminHandlers(&node_, &security_, platform_.marker.get(), config_);
   handlers.describe = [this, describe = handlers.describe](kvd::v1::MemberStatus& status) {
     describe(status);
     for (const std::string& warning : auth_loader_.warnings()) status.add_warnings(warning);

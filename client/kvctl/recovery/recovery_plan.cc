@@ -270,7 +270,7 @@ class RecoveryPlanner {
         "if all disks are lost, choose one of these backups, whose histories have diverged. Don't "
         "choose by revision, because a restore drill has a higher revision than the cluster it "
         "copied; \"kvctl backup history\" with --cluster-id shows what each cluster wrote");
-    if (on_kubernetes()) {
+    if (on_kubernetes() && !facts_.has_marked_cluster_id()) {
       Step(
           "\"kvctl status\" shows which cluster these pods belonged to; \"forget\" accepts only "
           "that ID");
@@ -719,7 +719,8 @@ class RecoveryPlanner {
   }
 
   // Adds the steps that restore `backup`. On Kubernetes, the pods remember which cluster they
-  // belong to, so the steps also make them forget that cluster, whose ID is `current`.
+  // belong to, so the steps also make them forget that cluster. Its ID is taken to be `current` if
+  // the facts don't have it.
   void AddRestore(const Backup& backup, uint64_t current) {
     if (on_kubernetes()) return AddRestoreOfPods(backup, current);
     Step("stop all members, and move their data directories away. Then run this on {}:",
@@ -766,8 +767,11 @@ class RecoveryPlanner {
       pods_to_delete += " " + disk->name();
     }
     if (!pods_to_delete.empty()) Step("kubectl -n {} delete pod{}", pod_namespace, pods_to_delete);
-    Step("repeat the next command until all pods are running and it succeeds:");
-    AddForget(facts_.self().name(), current);
+    // The marker names no cluster if it was lost together with the namespace.
+    const uint64_t lost = facts_.has_marked_cluster_id() ? facts_.marked_cluster_id() : current;
+    if (lost == 0) return Step("the pods then restore the backup and become ready");
+    Step("repeat the next command until it succeeds, or until the pods are ready without it:");
+    AddForget(facts_.self().name(), lost);
   }
 
   void AddForget(const std::string& pod, uint64_t cluster_id) {

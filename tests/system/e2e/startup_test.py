@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from kvdtest.backups import status_text
 from kvdtest.cluster import await_condition
 from kvdtest.damage import await_sound, fill, flip
 from kvdtest.faults import DiskFaults
@@ -16,7 +17,7 @@ from kvdtest.ports import free_ports
 from kvdtest.programs import alias
 from kvdtest.releases import await_restorable
 from kvdtest.statefulset import Pods
-from kvdtest.stores import files_below
+from kvdtest.stores import QUICK_ELECTION, files_below
 
 RESTORE = "--bootstrap-on-total-loss=restore"
 
@@ -309,6 +310,49 @@ def test_pods_restore_although_the_marker_names_their_lost_cluster(folder):
         lose_volumes(pods)
         pods.await_members()
         assert pods.kvctl("get", "k").stdout == "first"
+
+
+@pytest.mark.namespaces
+def test_pods_ignore_a_restore_until_they_are_reinstalled(folder):
+    def forget_steps():
+        steps = json.loads(pods.kvctl("recover", "plan", "-w", "json").stdout)["steps"]
+        assert any("restore.enabled=true" in step for step in steps), steps
+        return [step.partition(" -- ")[2] for step in steps if "forget" in step]
+
+    with Pods(1, [*backup_flags(folder), *QUICK_ELECTION]) as pods:
+        pods.await_members()
+        (pod,) = pods.members
+        pod.admin_host, pod.admin_port = pod.address, 2381
+        put_into_backup(pods, "good")
+        pods.kvctl("snapshot", "save", str(folder / "good.db"))
+        put_into_backup(pods, "bad")
+        assert "no effect" not in status_text(pods)
+
+        pods.scale(0)
+        usual, restoring = pods.flags, [*pods.flags, f"--restore-from={folder}/good.db"]
+        pods.flags = restoring
+        pods.scale(1)
+        pods.await_members()
+        assert pods.kvctl("get", "k").stdout == "bad"
+        assert re.search("kvd-0: .*restore.* have no effect.*#undo-a-bad-write", status_text(pods))
+
+        # The plan names the cluster in the marker, even if the backup belongs to another one.
+        pods.scale(0)
+        shutil.rmtree(pod.data_dir)
+        pods.marker["data"]["clusterId"] = "1f"
+        pods.flags = usual
+        pods.scale(1)
+        await_forget_command(pods)
+        assert forget_steps() == ["kvctl recover forget 1f"]
+
+        # The marker is deleted with the release or the namespace, which leaves nothing to forget.
+        pods.marker["data"] = {}
+        assert forget_steps() == []
+        pods.scale(0)
+        pods.flags = restoring
+        pods.scale(1)
+        pods.await_members()
+        assert pods.kvctl("get", "k").stdout == "good"
 
 
 @pytest.mark.namespaces

@@ -10,7 +10,7 @@
 //       [continued-by=C] [from=C]  the successor of its cluster, and its source (at revision 70)
 //   blank NAME… | halted NAME… | stale NAME…
 //   silent NAME…                   nobody answers there
-//   plan [kubernetes|restores] [chart=CHART]
+//   plan [kubernetes|restores] [chart=CHART] [marker=C]
 //                                  recovery_plan.h
 //   force NAME [marker=C|none] [cluster=C] [discard-newer]
 //                                  force.h: whether NAME may go on alone
@@ -146,6 +146,8 @@ class RecoveryVocabulary {
       deployment.set_kubernetes_namespace("prod");
       deployment.set_helm_chart(line.Get("chart", ""));
     }
+    if (const std::string marker = line.Get("marker", ""); !marker.empty())
+      facts.set_marked_cluster_id(IdOf(marker));
     const kvctl::RecoveryPlan plan = kvctl::PlanRecovery(facts);
     std::string text = plan.verdict + "\n";
     for (const std::string& source : plan.not_asked) text += "not asked: " + source + "\n";

@@ -1,7 +1,7 @@
 kv_module(entry SRCS entry.cc DEPS PkgConfig::isal)
 kv_module(base
   SRCS file.cc member_list.cc owned_path.cc quoting.cc secret_key.cc sha256.cc socket_address.cc text.cc
-       url.cc version.cc
+       url.cc version.cc byte_size.cc text_file.cc
   DEPS OpenSSL::Crypto absl::status absl::statusor absl::strings absl::time fmt::fmt)
 target_link_libraries(kv_base PRIVATE PkgConfig::utf8proc)
 kv_module(command_line COLD SRCS flags/flags.cc DEPS fmt::fmt)
@@ -13,6 +13,7 @@ kv_module(password_hash SRCS password_hash.cc DEPS PkgConfig::xcrypt)
 kv_module(x509 COLD
   SRCS x509/certificates.cc x509/chain.cc x509/issue.cc x509/names.cc
   DEPS kv_base OpenSSL::SSL absl::strings absl::time)
+kv_module(yaml SRCS yaml.cc DEPS kv_base nlohmann_json::nlohmann_json yaml-cpp::yaml-cpp)
 add_subdirectory(runtime)
 
 # The commit for --version. A build outside git, such as the Dockerfile's, gets its commit from the

@@ -24,20 +24,18 @@ std::optional<bool> ParseBool(std::string_view text) {
 
 std::optional<absl::Duration> ParseDuration(std::string_view text) {
   // Replace the micro sign and the Greek letter mu by "u". Go accepts both; Abseil does not.
-  const auto ascii = absl::StrReplaceAll(std::string(text), {{"\u00b5", "u"}, {"\u03bc", "u"}});
+  auto ascii = absl::StrReplaceAll(std::string(text), {{"\u00b5", "u"}, {"\u03bc", "u"}});
+  // Abseil has no days, so read them as hours, and add the other 23 hours of each day.
+  absl::Duration days_as_hours;
+  const size_t unit = ascii.find_first_not_of("+-.0123456789");
+  if (unit != ascii.npos && ascii[unit] == 'd') {
+    ascii[unit] = 'h';
+    if (!absl::ParseDuration(ascii.substr(0, unit + 1), &days_as_hours)) return std::nullopt;
+  }
   absl::Duration duration;
-  return absl::ParseDuration(ascii, &duration) ? std::optional(duration) : std::nullopt;
-}
-
-std::optional<absl::Duration> ParseDurationOrDays(std::string_view text) {
-  if (text.ends_with('d')) {
-    const auto days = ParseNumber<uint16_t>(text.substr(0, text.size() - 1));
-    return days ? std::optional(absl::Hours(24 * *days)) : std::nullopt;
-  }
-  const std::optional<absl::Duration> duration = ParseDuration(text);
-  if (!duration || *duration < absl::ZeroDuration() || *duration == absl::InfiniteDuration()) {
-    return std::nullopt;
-  }
+  if (!absl::ParseDuration(ascii, &duration)) return std::nullopt;
+  duration += 23 * days_as_hours;
+  if (absl::AbsDuration(duration) == absl::InfiniteDuration()) return std::nullopt;
   return duration;
 }
 

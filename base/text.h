@@ -27,10 +27,10 @@ std::optional<Number> ParseNumber(std::string_view text, int base = 10) {
 // Accepts the spellings that Go accepts: true, True, TRUE, t, T, 1, and the same for false.
 std::optional<bool> ParseBool(std::string_view text);
 
-// Parses a duration in Go's syntax, such as 1h30m.
+// The parser for every duration that people write for kvd and kvctl. Accepts Go's syntax, such as
+// 1h30m, and days of 24 hours in front, such as 7d or 1d12h. As in Go, the result can be negative,
+// and only 0 needs no unit. Returns nullopt if the text is malformed or overflows.
 std::optional<absl::Duration> ParseDuration(std::string_view text);
-// Like ParseDuration, but also accepts days, such as 7d, and rejects negative and infinite values.
-std::optional<absl::Duration> ParseDurationOrDays(std::string_view text);
 
 std::string_view Trim(std::string_view text);  // Removes white space at both ends.
 // Removes the slashes at the end of a path. The root directory keeps its slash.

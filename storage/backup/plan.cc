@@ -65,8 +65,8 @@ bool GoesBackTo(absl::Time time, const Point& point, const std::vector<Chain>& c
 std::optional<absl::Time> ParseTargetTime(const std::string& text, absl::Time now) {
   constexpr std::string_view kAgo = " ago";
   if (text.ends_with(kAgo)) {
-    const auto ago = ParseDurationOrDays(text.substr(0, text.size() - kAgo.size()));
-    return ago ? std::optional(now - *ago) : std::nullopt;
+    const auto ago = ParseDuration(text.substr(0, text.size() - kAgo.size()));
+    return ago && *ago >= absl::ZeroDuration() ? std::optional(now - *ago) : std::nullopt;
   }
   absl::Time time;
   if (!absl::ParseTime(absl::RFC3339_full, text, &time, nullptr)) return std::nullopt;

@@ -103,7 +103,7 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
 absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
   if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
   if (CalledAsEtcd()) return InvalidArgument("bad TTL \"{}\"; use whole seconds", text);
-  if (const std::optional<absl::Duration> duration = ParseDurationOrDays(text)) {
+  if (const auto duration = ParseDuration(text); duration && *duration >= absl::ZeroDuration()) {
     return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
   }
   return InvalidArgument("invalid TTL \"{}\"; use a duration such as 30s, 5m or 7d", text);

@@ -162,7 +162,7 @@ absl::Status ReadListenUrls(std::string_view text, std::vector<Url>& target) {
 }
 
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target) {
-  const std::optional<absl::Duration> duration = ParseDurationOrDays(text);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
   if (!duration || *duration < low) {
     return InvalidArgument("must be a duration such as 12h or 7d, of at least {}",
                            absl::FormatDuration(low));

@@ -85,6 +85,9 @@ spec:
           resources:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 1Gi}  # kvd sizes its caches from this limit.
+          resizePolicy:  # It reads the limit only at startup.
+            - {resourceName: cpu, restartPolicy: NotRequired}
+            - {resourceName: memory, restartPolicy: RestartContainer}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

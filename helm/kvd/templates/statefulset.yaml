@@ -123,6 +123,10 @@ spec:
         {{- mergeOverwrite (dict "periodSeconds" 1 "timeoutSeconds" 3 "failureThreshold" 3) $v.probes.readiness | toYaml | nindent 8 }}
       resources:
         {{- toYaml $v.resources | nindent 8 }}
+      {{- /* kvd sizes its caches at startup, so it would outgrow a limit that is lowered in place. */}}
+      resizePolicy:
+        - {resourceName: cpu, restartPolicy: NotRequired}
+        - {resourceName: memory, restartPolicy: RestartContainer}
       securityContext:
         {{- toYaml $v.containerSecurityContext | nindent 8 }}
       volumeMounts:

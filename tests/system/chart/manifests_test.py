@@ -48,7 +48,8 @@ def test_the_statefulset_matches_the_chart(chart):
     assert pod["metadata"]["labels"].items() <= POD["metadata"]["labels"].items()
     assert_same(POD["spec"], pod["spec"], "securityContext terminationGracePeriodSeconds enableServiceLinks")
     probes = "startupProbe readinessProbe livenessProbe"
-    assert_same(CONTAINER, pod["spec"]["containers"][0], f"{probes} image ports resources securityContext")
+    assert_same(CONTAINER, pod["spec"]["containers"][0], f"{probes} image ports resources resizePolicy securityContext")
+    assert {"resourceName": "memory", "restartPolicy": "RestartContainer"} in CONTAINER["resizePolicy"]
     assert CONTAINER["image"] == f"kvd:{yaml.safe_load((CHART / 'Chart.yaml').read_text())['appVersion']}"
 
 

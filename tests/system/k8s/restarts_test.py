@@ -185,7 +185,13 @@ def test_memory_limit(options, report):
                 await_condition("four times the limit to be put", lambda: taken(pressure), 900)
             assert most, "no member says how much memory it has"
             settle(load)
-            release.install(**resources, config={"memory-bytes": 16 * limit})
+            # Hide the limit, because kvd ignores a setting that exceeds it.
+            release.install(
+                **resources,
+                config={"memory-bytes": 16 * limit},
+                extraVolumes=[{"name": "no-cgroup", "emptyDir": {}}],
+                extraVolumeMounts=[{"name": "no-cgroup", "mountPath": "/sys/fs/cgroup"}],
+            )
             # The caches must outgrow the limit. They keep only small values.
             with Pressure(release.endpoint(), limit, value_bytes=1000):
                 await_condition(

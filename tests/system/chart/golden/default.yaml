@@ -503,6 +503,11 @@ spec:
             port: admin
           periodSeconds: 1
           timeoutSeconds: 3
+        resizePolicy:
+        - resourceName: cpu
+          restartPolicy: NotRequired
+        - resourceName: memory
+          restartPolicy: RestartContainer
         resources:
           limits:
             memory: 1Gi

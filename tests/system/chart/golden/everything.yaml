@@ -577,6 +577,11 @@ spec:
             port: admin
           periodSeconds: 2
           timeoutSeconds: 3
+        resizePolicy:
+        - resourceName: cpu
+          restartPolicy: NotRequired
+        - resourceName: memory
+          restartPolicy: RestartContainer
         resources:
           limits:
             memory: 1Gi

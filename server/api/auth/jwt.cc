@@ -175,7 +175,6 @@ std::optional<Claims> PeekClaims(std::string_view token) {
                   .expires = time("exp", absl::InfiniteFuture()),
                   .cluster = payload.value("kvd_cluster", ""),
                   .not_before = time("nbf", absl::InfinitePast()),
-                  .issuer = payload.value("iss", ""),
                   .subject = payload.value("sub", "")};
     if (!payload.contains("aud")) return claims;
     for (const json& audience : payload["aud"])

@@ -22,7 +22,6 @@ struct Claims {
   absl::Time expires = absl::InfiniteFuture();
   std::string cluster = {};  // The id of the issuing cluster. Only kvd's tokens have it.
   absl::Time not_before = absl::InfinitePast();
-  std::string issuer = {};
   std::string subject = {};
   std::vector<std::string> audiences = {};
 };

@@ -25,30 +25,27 @@ void ServiceAccounts::BeginFetch() {
   key_missed_ = false;
 }
 
-absl::Status ServiceAccounts::SetKeys(Source source, const std::string& key_set,
+absl::Status ServiceAccounts::SetKeys(Source source, const std::string& jwks,
                                       std::string_view own_token) {
   const std::optional<Claims> own = PeekClaims(own_token);
-  if (!own || own->issuer.empty()) {
-    return absl::FailedPreconditionError("this pod's ServiceAccount token has no issuer");
-  }
+  if (!own) return absl::FailedPreconditionError("this pod's ServiceAccount token is not a JWT");
   if (std::ranges::count(own->audiences, audience_) > 0) {
     return FailedPrecondition(
         "--auth-kubernetes={} is the audience of the API server; choose a different audience",
         audience_);
   }
-  ASSIGN_OR_RETURN(JwtKeys keys, JwtKeys::FromKeySet(key_set));
+  ASSIGN_OR_RETURN(JwtKeys keys, JwtKeys::FromKeySet(jwks));
   const bool fetched = source == Source::kFetched;
   const MutexLock lock(mutex_);
-  if (fetched || issuer_ == nullptr) {
-    issuer_ =
-        std::make_shared<Issuer>(Issuer{own->issuer, std::move(keys), fetched ? fetches_ : 0});
+  if (fetched || key_set_ == nullptr) {
+    key_set_ = std::make_shared<KeySet>(KeySet{std::move(keys), fetched ? fetches_ : 0});
   }
   return absl::OkStatus();
 }
 
-std::shared_ptr<const ServiceAccounts::Issuer> ServiceAccounts::issuer() {
+std::shared_ptr<const ServiceAccounts::KeySet> ServiceAccounts::key_set() {
   const MutexLock lock(mutex_);
-  return issuer_;
+  return key_set_;
 }
 
 bool ServiceAccounts::key_missed() {
@@ -69,13 +66,12 @@ absl::StatusOr<bool> ServiceAccounts::Verify(std::string_view token, const Claim
       claims.audiences.front() != audience_ || !NamesServiceAccount(claims)) {
     return false;
   }
-  const std::shared_ptr<const Issuer> current = issuer();
+  const std::shared_ptr<const KeySet> current = key_set();
   if (current == nullptr) {
     return absl::UnavailableError(
         "this member has not been able to fetch the ServiceAccount keys from the Kubernetes API "
         "server");
   }
-  if (claims.issuer != current->name) return false;
   if (current->keys.Verify(token)) return true;
   // The signature is wrong if the token names a known key. Otherwise the key may be new, so ask the
   // client to retry until the keys have been fetched again.

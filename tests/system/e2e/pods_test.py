@@ -334,7 +334,6 @@ def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(stack):
         {"aud": None},
         {"exp": None},
         {"exp": 1},
-        {"iss": "https://other"},
         {"sub": "root"},
         {"sub": app.NAME + "2"},
     ):
@@ -349,6 +348,27 @@ def test_root_gets_a_password_and_pods_log_in_as_their_service_accounts(stack):
     assert INVALID not in answers
     await_condition("the end of the first key", lambda: known.ask("KV/Range", key="k") == INVALID)
     assert INVALID in ask_again(watch, etcd.WatchRequest(create_request={"key": "k"})).cancel_reason
+
+
+def test_both_issuers_of_a_migration_work_but_not_the_key_of_another_cluster(stack):
+    app = AccountPod(stack.enter_context(Pods(1)))
+    old, new = app.claims["iss"], "https://new"
+    assert [app.read(app.first, iss=issuer) for issuer in (old, new)] == ["ok", "ok"]
+    # This member has nothing that names the old issuer.
+    (ACCOUNT / "token").write_text(jwt({"iss": new, "aud": "api"}, "-sign", app.first))
+    app.saved_keys.unlink()
+    app.restart()
+    await_condition("the keys", lambda: app.read(app.first, iss=new) == "ok")
+    assert app.read(app.first, iss=old) == "ok"
+    answers = set()
+
+    def refuses_the_other_key():
+        now = {app.read(app.second, iss=issuer) for issuer in (old, new, "https://other")}
+        answers.update(now)
+        return now == {INVALID}
+
+    await_condition("the refusal", refuses_the_other_key)
+    assert answers <= {"unavailable", INVALID}
 
 
 def test_a_pod_restarts_with_the_keys_that_it_last_saw_while_the_api_server_is_down(stack):

@@ -3,7 +3,7 @@ kv_module(storage
   SRCS db/compaction_space.cc db/empty_ranges.cc db/file_ledger.cc db/long_keys.cc db/memtable_order.cc db/purge.cc
        db/rocks_database.cc db/scan_cache.cc disk/checked_file.cc disk/disk_error.cc disk/disk_space.cc
        disk/disk_watch.cc disk/files.cc disk/pinned_directory.cc log/log_watermark.cc log/log_store.cc
-       snapshot/restore.cc snapshot/snapshot.cc snapshot/snapshot_file.cc
+       snapshot/restore.cc snapshot/snapshot.cc snapshot/snapshot_file.cc db/small_files.cc
   DEPS kv_base kv_entry kv_wal_prefill RocksDB::rocksdb OpenSSL::Crypto absl::status absl::statusor absl::strings fmt::fmt)
 # The versioned map over a Database.
 kv_module(mvcc

@@ -32,7 +32,9 @@ void SelfRepair::Watch(Replica& replica, KvStateMachine& machine, LogStore& log)
     });
   }
   StartScrubber();
-  context_.After(kFileCheckInterval, [this] { CheckFiles(); });
+  // The first check also deletes the previous process's obsolete files, so a crash loop must reach
+  // it.
+  context_.After(absl::ZeroDuration(), [this] { CheckFiles(); });
   OnChange();
 }
 

@@ -36,6 +36,7 @@
 #include "storage/db/long_keys.h"
 #include "storage/db/memtable_order.h"
 #include "storage/db/purge.h"
+#include "storage/db/small_files.h"
 #include "storage/disk/checked_file.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/disk_space.h"
@@ -55,8 +56,8 @@ class NoLog : public rocksdb::Logger {
 
 // The state database (the one without a write-ahead log) keeps its MVCC history, whose keys start
 // with `h`, in a second column family. Most writes go there, with ascending keys, so the family's
-// files never overlap and never need merging. RocksDB rewrites each of them only once, to clear its
-// sequence numbers.
+// files never overlap and RocksDB never merges them (but see small_files.h). It rewrites each of
+// them only once, to clear its sequence numbers.
 constexpr char kHistoryTable = 'h';
 const std::string kHistoryFamily = "history";
 
@@ -65,6 +66,10 @@ const std::string kHistoryFamily = "history";
 // blob files, because one live record would keep a whole file of deleted values on disk.
 constexpr uint64_t kBlobBytesMin = 1024 + 64;
 constexpr int kOpenFilesMax = 512;
+// Each start adds a MANIFEST and a WAL file, and after a crash both keep their preallocated space.
+// So reserve little for the MANIFEST, and flush the log once it has this many WAL files.
+constexpr size_t kManifestPreallocationBytes = size_t{64} << 10;
+constexpr std::ptrdiff_t kWalFilesForFlush = 8;
 // The memory of a write batch up to this size is kept for the next write.
 constexpr size_t kReusedBatchBytesMax = size_t{8} << 20;
 // The number of level-0 files that triggers a compaction of the state.
@@ -75,7 +80,7 @@ constexpr int kLevel0FilesTrigger = 24;
 constexpr size_t kLevel0FilesForReads = 4;
 constexpr uint64_t kBytesPerSeek = 64;
 constexpr uint64_t kRowsForFlushMin = 4096;  // FlushForReads doesn't create smaller files.
-// Each flush adds a history file, and those are never merged. So FlushForReads stops at this many.
+// Each flush adds a history file, and only small ones are merged. So FlushForReads stops here.
 constexpr size_t kHistoryFilesForFlushMax = 32;
 // A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
 // this size lowers the level-0 compaction trigger until the database is closed.
@@ -171,6 +176,7 @@ rocksdb::Options RocksOptions(rocksdb::Env* env, const DatabaseOptions& options,
   rocks.avoid_flush_during_shutdown = true;
   // Recovery needs no flush, because SyncWhatRecoveryReads has already synced the WAL.
   rocks.avoid_flush_during_recovery = true;
+  rocks.manifest_preallocation_size = kManifestPreallocationBytes;
 
   // Allow one writer and one flush at a time. With three memtables and two flushes, RocksDB 7.8 can
   // apply the updates of a retried flush in the wrong order.
@@ -868,7 +874,11 @@ class RocksDatabase : public Database {
     options.sync = sync == Sync::kYes;
     const rocksdb::Status written = open_->db->Write(options, &batch_);
     if (bytes > kReusedBatchBytesMax) batch_ = rocksdb::WriteBatch();
-    return open_->ConvertStatus(written, "write to");
+    RETURN_IF_ERROR(open_->ConvertStatus(written, "write to"));
+    // Not earlier, because the caller must first have accepted what recovery found in those files.
+    const bool flushes = sync == Sync::kYes && std::exchange(has_many_wal_files_, false) &&
+                         HasRoomToFlush(2 * open_->configured.memtable_bytes);
+    return flushes ? ReleaseBuffers() : absl::OkStatus();
   }
 
   absl::Status Flush() override {
@@ -892,6 +902,8 @@ class RocksDatabase : public Database {
   absl::StatusOr<std::shared_ptr<const DatabaseView>> Checkpoint(const std::string& path) override {
     KV_CHECK(!write_ahead_log_, "a checkpoint does not contain the write-ahead log");
     rocksdb::Checkpoint* created = nullptr;
+    // A cleanup job may have removed the parent while it was empty.
+    RETURN_IF_ERROR(CreateDirectory(env_, ParentDirectory(path)));
     RETURN_IF_ERROR(
         open_->ConvertStatus(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
@@ -960,6 +972,7 @@ class RocksDatabase : public Database {
   }
 
   absl::Status CompactForReads() override {
+    RETURN_IF_ERROR(MergeSmallHistoryFiles());
     if (open_->seeks == 0) return absl::OkStatus();
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(open_->families.front(), &files);
@@ -1068,11 +1081,27 @@ class RocksDatabase : public Database {
     open_->db->GetColumnFamilyMetaData(family, &files);
     const std::vector<rocksdb::SstFileMetaData>& newest_first = files.levels.front().files;
     if (newest_first.empty() || newest_first.size() < files.file_count) return absl::OkStatus();
+    return CompactFiles(family, {newest_first.back().name}, files.levels.back().level);
+  }
+
+  absl::Status MergeSmallHistoryFiles() {
+    if (write_ahead_log_ || open_->compaction_lacked_space || !CanCompact()) {
+      return absl::OkStatus();
+    }
+    rocksdb::ColumnFamilyMetaData files;
+    open_->db->GetColumnFamilyMetaData(open_->families.back(), &files);
+    const std::optional<SmallFiles> small = FindSmallFiles(files);
+    if (!small) return absl::OkStatus();
+    return CompactFiles(open_->families.back(), small->names, small->level);
+  }
+
+  // Blocks until the files are compacted into `level`.
+  absl::Status CompactFiles(rocksdb::ColumnFamilyHandle* family,
+                            const std::vector<std::string>& names, int level) {
     rocksdb::CompactionOptions options;
     // Despite its name, this value selects the column family's configured compression.
     options.compression = rocksdb::kDisableCompressionOption;
-    const rocksdb::Status status = open_->db->CompactFiles(
-        options, family, {newest_first.back().name}, files.levels.back().level);
+    const rocksdb::Status status = open_->db->CompactFiles(options, family, names, level);
     // Ignore these two errors: they mean that an automatic compaction got to the file first.
     if (status.IsAborted() || status.IsInvalidArgument()) return absl::OkStatus();
     if (LacksSpaceForOutput(status)) return absl::OkStatus();  // A later call tries again.
@@ -1091,6 +1120,10 @@ class RocksDatabase : public Database {
   const bool write_ahead_log_ = open_->configured.write_ahead_log;
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
   bool had_huge_key_ = false;
+  bool has_many_wal_files_ =
+      std::ranges::count_if(open_->ledger->Files(), [](const LiveFile& file) {
+        return file.name.ends_with(".log");
+      }) >= kWalFilesForFlush;
   // How long compactions pause for lack of space, and how long they have, in RetryCompactions
   // calls.
   int pause_calls_ = kPauseCallsMin;

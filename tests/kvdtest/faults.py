@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import pathlib
 import signal
 import subprocess
 import threading
@@ -90,3 +91,9 @@ def start_with_values_in_files(cluster, count):
         disk.start_member()
     cluster.await_healthy()
     return disks
+
+
+def remove_empty_folders(folder: pathlib.Path) -> str:
+    """Acts like a cleanup job, and returns the paths that it removed."""
+    command = ["find", str(folder), "-type", "d", "-empty", "-print", "-delete"]
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout

@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/coverage.h"
+#include "storage/disk/files.h"
 
 namespace kv::backup {
 namespace {
@@ -93,6 +94,7 @@ void Journal::WriteFile(Index last) {
     }
     if (bytes->size() > limit) return;
   }
+  if (!CreateDirectories(parts_.env, parts_.directory).ok()) return;
   if (!rocksdb::WriteStringToFile(parts_.env, *bytes, PathOf(last)).ok()) return;
   const uint32_t crc32c = Crc32c(*bytes);
   const MutexLock lock(mutex_);

@@ -12,7 +12,7 @@ import pytest
 
 from kvdtest.cluster import await_condition, fetch, kvctl
 from kvdtest.environment import TIMEOUT
-from kvdtest.faults import DiskFaults, start_with_disk_faults
+from kvdtest.faults import DiskFaults, remove_empty_folders, start_with_disk_faults
 from kvdtest.grpc_client import Connection
 from kvdtest.load import assert_acknowledged, write_new_keys
 from kvdtest.protos import etcd
@@ -179,6 +179,8 @@ def test_a_member_far_behind_gets_a_snapshot(cluster):
     behind = next(m for m in cluster.members if m is not cluster.leader())
     behind.kill()
     rest = [m for m in cluster.members if m is not behind]
+    for member in rest:
+        assert "outgoing" in remove_empty_folders(member.data_dir)
     value = os.urandom(384 * 1024).hex()  # 768 KiB.
     for number in range(120):
         cluster.kvctl("put", f"big/{number}", stdin=value, endpoints=rest[0].endpoint)

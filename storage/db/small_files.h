@@ -1,0 +1,23 @@
+// Finds SST files that are worth merging because they are tiny. RocksDB merges only files whose
+// keys overlap, so in a column family with ascending keys, every flush leaves a file for good. Each
+// snapshot flushes, however little has been written.
+#pragma once
+
+#include <rocksdb/metadata.h>
+
+#include <optional>
+#include <string>
+#include <vector>
+
+namespace kv {
+
+struct SmallFiles {
+  int level = 0;
+  std::vector<std::string> names;
+};
+
+// Returns a run of adjacent small files, at most a few MiB in total. Ignores level 0, which RocksDB
+// keeps short by moving its files down.
+std::optional<SmallFiles> FindSmallFiles(const rocksdb::ColumnFamilyMetaData& family);
+
+}  // namespace kv

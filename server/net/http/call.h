@@ -59,6 +59,9 @@ struct RpcMethod {
   bool has_metadata = false;
   // If set, rewrites each error just before it is sent, including those of the transport itself.
   std::function<absl::Status(const absl::Status& error)> translate = nullptr;
+  // If true, the transport ignores no input of this JSON method: it passes the whole body as one
+  // message, and refuses query parameters and further WebSocket messages.
+  bool strict = false;
 };
 
 struct PathHash {

@@ -217,7 +217,8 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
     return Fail(call, absl::InvalidArgumentError(call.rejection_.message()));
   }
   const RpcMethods& methods = loop_->methods();
-  const std::string path = ParseTarget(plain.target).path;
+  const HttpRequest request = ParseTarget(plain.target);
+  const std::string& path = request.path;
   const RpcMethod* method = FindMethod(methods, path);
   if (method == nullptr || method->format == RpcMethod::Format::kGrpc) {
     // Fall back to the method registered for the first path segment, such as "/v3/".
@@ -226,11 +227,17 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
   } else if (call.verb_ != HttpCall::Verb::kPost) {
     call.rejection_ = absl::UnimplementedError("Method Not Allowed");
     method = nullptr;
+  } else if (method->strict && !request.query.empty()) {
+    call.rejection_ =
+        InvalidArgument("unknown query parameter \"{}\"; send all fields in the JSON body",
+                        request.query.begin()->first.substr(0, kQuotedBytesMax));
+    method = nullptr;
   }
   call.method_ = call.verb_ == HttpCall::Verb::kOptions ? nullptr : method;
   call.Recount();
   if (call.method_ == nullptr) return;
   plain.streams = call.method_->format == RpcMethod::Format::kJsonLines;
+  if (call.method_->strict) plain.splitter.KeepWhole();
   if (!call.method_->takes_stream) return;
   plain.splitter.AcceptMany();
   Start(call, {});

@@ -40,7 +40,9 @@ class CallSession {
   // Enforces the timeouts, and reports on unsent responses. Call it at an interval that is a
   // fraction of the shortest timeout.
   virtual Unsent Tick();
-  virtual void Drain() = 0;         // Accepts no more requests; finishes after the last response.
+  // Stops accepting requests, and finishes after the last response. The connection will be closed
+  // after `grace` in any case.
+  virtual void Drain(absl::Duration grace) = 0;
   virtual void AskToReconnect() {}  // See HttpServer::AskClientsToReconnect.
   virtual void OnClose();           // Cancels all calls after the connection has closed.
   virtual bool wants_input() const = 0;

@@ -316,10 +316,10 @@ void HttpConnection::AskToReconnect() {
   SendSoon();
 }
 
-void HttpConnection::Drain() {
+void HttpConnection::Drain(absl::Duration grace) {
   if (session_ == nullptr) return Close();
   if (stage_ != Stage::kOpen) return;
-  session_->Drain();
+  session_->Drain(grace);
   SendSoon();
 }
 

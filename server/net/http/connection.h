@@ -34,7 +34,7 @@ class HttpConnection {
   void Continue();  // Resumes the I/O that did not fit into the previous time slice.
   void Tick();
   void AskToReconnect();
-  void Drain();  // Closes after the last response.
+  void Drain(absl::Duration grace);  // Closes after the last response; see CallSession::Drain.
   void Close();  // Closes immediately, but the kernel still sends its buffered output.
   void Abort();  // Closes at once, and drops the output that the client has not received.
   void ReportRejection(std::string_view limit) const {

@@ -5,6 +5,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
+#include "base/text.h"
 #include "server/net/http/loop.h"
 #include "server/net/http/plain_http.h"
 
@@ -12,6 +14,8 @@ namespace kv::api {
 namespace {
 
 constexpr size_t kPipelinedBytesMax = 16 << 10;  // Limits buffered pipelined requests.
+constexpr std::string_view kExtraMessage =
+    "this method takes one request per WebSocket; the later messages were not executed";
 
 // The close frame carries no reason, because the last message has already reported the error.
 std::string CloseFrameFor(const absl::Status& status) {
@@ -119,7 +123,12 @@ void Http1Session::Upgrade() {
 }
 
 void Http1Session::OnMessageData(std::string_view bytes) {
-  if (!call_->in_closed_) OnData(*call_, bytes);
+  if (!call_->in_closed_) return OnData(*call_, bytes);
+  if (call_->method_ == nullptr || !call_->method_->strict || Trim(bytes).empty()) return;
+  has_extra_message_ = true;
+  // A stream only reads, so it can fail. The first request of any other method may be a write,
+  // which must get its own response, so only the close frame reports the error.
+  if (call_->plain_->streams) Fail(*call_, InvalidArgument("{}", kExtraMessage));
 }
 
 void Http1Session::OnMessageEnd() {
@@ -210,6 +219,9 @@ void Http1Session::WriteMessage(HttpCall& call) {
 
 void Http1Session::EndResponse() {
   if (chunked_) framing_ += "0\r\n\r\n";
+  if (has_extra_message_ && close_frame_.empty()) {
+    close_frame_ = websocket::CloseFrame(websocket::kPolicyViolation, kExtraMessage);
+  }
   if (websocket_ != nullptr)
     framing_ += close_frame_.empty() ? CloseFrameFor(*call_->out_.status) : close_frame_;
   if (!call_->in_closed_ || call_->running_) draining_ = true;
@@ -227,7 +239,7 @@ void Http1Session::EndResponse() {
   });
 }
 
-void Http1Session::Drain() {
+void Http1Session::Drain(absl::Duration) {
   draining_ = true;
   if (call_ != nullptr && in_headers_) OnStreamClose(*std::exchange(call_, nullptr));
 }

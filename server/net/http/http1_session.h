@@ -30,7 +30,7 @@ class Http1Session final : public CallSession,
   bool finished() const override { return draining_ && call_ == nullptr && framing_.empty(); }
   bool idle() const override { return call_ == nullptr || in_headers_; }
   size_t bytes() const override;
-  void Drain() override;
+  void Drain(absl::Duration grace) override;
   void OnClose() override;
 
  private:
@@ -72,6 +72,7 @@ class Http1Session final : public CallSession,
   // Control frames to send once the current frame is complete. Only the latest ping gets a pong.
   std::string pong_frame_;
   std::string close_frame_;
+  bool has_extra_message_ = false;  // A strict method has received more than its one request.
 };
 
 }  // namespace kv::api

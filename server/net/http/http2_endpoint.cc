@@ -19,6 +19,8 @@ constexpr size_t kOneHeaderBytesMax = 64 << 10;  // nghttp2's buffer for an inco
 constexpr int kFramesPerOutput = 1000;
 
 constexpr std::string_view kContentType = "application/grpc";
+// The payload of the ping that follows AnnounceGoAway. That of a keepalive ping is all zeros.
+constexpr std::array<uint8_t, 8> kGoAwayPing = {'d', 'r', 'a', 'i', 'n', 'i', 'n', 'g'};
 
 std::string_view Text(const uint8_t* bytes, size_t size) {
   return {reinterpret_cast<const char*>(bytes), size};
@@ -115,6 +117,11 @@ struct Http2Endpoint::Callbacks {
       // Clients ping less often only after this code and text. OnFlood resets their calls first.
       self.RejectFlood(NGHTTP2_ENHANCE_YOUR_CALM, kTooManyPings);
     }
+    if (frame->hd.type == NGHTTP2_PING && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0 &&
+        std::ranges::equal(frame->ping.opaque_data, kGoAwayPing) &&
+        std::exchange(self.awaits_notice_, false)) {
+      self.owner_->OnGoAwayNoticed();
+    }
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     self.in_headers_ = false;
     Http2Stream* stream = self.Find(frame->hd.stream_id);
@@ -152,6 +159,11 @@ struct Http2Endpoint::Callbacks {
       // no option for the code, so replace its last byte in the frame that Put has just appended.
       std::string& output = *Self(data).output_;
       output[output.size() - frame->goaway.opaque_data_len - 1] = NGHTTP2_PROTOCOL_ERROR;
+    }
+    if (frame->hd.type == NGHTTP2_GOAWAY && frame->goaway.last_stream_id == INT32_MAX) {
+      // Queue the ping only now, because nghttp2 would have sent it ahead of the GOAWAY.
+      Self(data).awaits_notice_ = true;
+      nghttp2_submit_ping(session, NGHTTP2_FLAG_NONE, kGoAwayPing.data());
     }
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     Self(data).flood_guard_.OnResponse();
@@ -404,6 +416,8 @@ bool Http2Endpoint::IsOwnWindowClosed(const Http2Stream& stream) const {
 bool Http2Endpoint::HasSentAll(const Http2Stream& stream) const {
   return nghttp2_session_get_stream_local_close(session_, stream.id) == 1;
 }
+
+void Http2Endpoint::AnnounceGoAway() { nghttp2_submit_shutdown_notice(session_); }
 
 void Http2Endpoint::GoAway(uint32_t code, std::string_view reason) {
   nghttp2_submit_goaway(session_, NGHTTP2_FLAG_NONE,

@@ -66,6 +66,8 @@ class Http2Endpoint {
    public:
     virtual ~Owner() = default;
     virtual void OnSettings() {}
+    // The other end has seen AnnounceGoAway, so all the streams that it opened have arrived.
+    virtual void OnGoAwayNoticed() {}
     virtual void OnFlood(std::string_view reason) = 0;  // Further input is dropped.
 
     // The input events of a stream, in order. OnHeader reports trailers only if `is_client` is set.
@@ -119,7 +121,10 @@ class Http2Endpoint {
   bool HasSentAll(const Http2Stream& stream) const;
 
   void Ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
-  // Sends GOAWAY, so that the other end opens no more streams.
+  // Tells the client to open no more streams, but still accepts those that arrive. Call it only
+  // once, and call GoAway afterwards.
+  void AnnounceGoAway();
+  // Sends GOAWAY, and ignores all streams that arrive later.
   void GoAway(uint32_t code = NGHTTP2_NO_ERROR, std::string_view reason = {});
   // Calls OnFlood, and then sends GOAWAY. Some gRPC libraries fail the open calls with a status
   // that depends on `code`, so it must not be one that they report as "had no effect".
@@ -147,7 +152,8 @@ class Http2Endpoint {
   nghttp2_session* session_ = nullptr;
   FloodGuard flood_guard_;
   bool flooded_ = false;
-  bool in_headers_ = false;  // The header block of a request is incomplete.
+  bool awaits_notice_ = false;  // AnnounceGoAway's ping has been queued and not answered.
+  bool in_headers_ = false;     // The header block of a request is incomplete.
   size_t open_requests_ = 0;
   absl::Duration now_;  // The uptime of the last input.
 

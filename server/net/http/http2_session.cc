@@ -1,5 +1,6 @@
 #include "server/net/http/http2_session.h"
 
+#include <algorithm>
 #include <string>
 #include <utility>
 
@@ -13,6 +14,7 @@ namespace {
 constexpr size_t kQueuedFramesMax = 10'000;
 constexpr size_t kTightOutputBytes = 66 << 10;  // Room for four 16 KiB frames with their headers.
 constexpr absl::Duration kFloodCloseTimeout = absl::Seconds(1);
+constexpr absl::Duration kGoAwayNoticeTimeout = absl::Seconds(1);
 constexpr std::string_view kOutOfMemoryReason =
     "the server's client memory limit was reached, and this connection uses the most memory";
 
@@ -46,7 +48,17 @@ bool Http2Session::finished() const {
   return ((draining_ && calls_.empty()) || !endpoint_.expects_input()) && !endpoint_.has_output();
 }
 
-void Http2Session::Drain() {
+// Requests may already be on their way, so keep accepting them for one round trip after a first
+// GOAWAY (RFC 9113 §6.8). At least half of `grace` remains for answering them.
+void Http2Session::Drain(absl::Duration grace) {
+  if (draining_) return;
+  if (grace <= absl::ZeroDuration()) return StopAccepting();
+  if (accepts_until_ == absl::InfiniteDuration()) endpoint_.AnnounceGoAway();
+  accepts_until_ =
+      std::min(accepts_until_, loop_->now() + std::min(grace / 2, kGoAwayNoticeTimeout));
+}
+
+void Http2Session::StopAccepting() {
   if (draining_) return;
   draining_ = true;
   // Reset streams whose response is complete, instead of waiting for the rest of their request.
@@ -54,6 +66,7 @@ void Http2Session::Drain() {
     if (endpoint_.HasSentAll(*call)) endpoint_.Reset(*call);
   }
   endpoint_.GoAway();
+  SendSoon();
 }
 
 void Http2Session::OnFlood(std::string_view reason) {
@@ -87,6 +100,7 @@ CallSession::Unsent Http2Session::Tick() {
   const absl::Duration now = loop_->now();
   const HttpOptions& options = loop_->options();
   const Unsent unsent = CallSession::Tick();
+  if (now >= accepts_until_) StopAccepting();
   if (last_input_ <= pinged_at_) {  // Nothing has arrived since the last ping.
     if (now >= pinged_at_ + options.keepalive_timeout) connection_->Close();
   } else if (now >= last_input_ + options.keepalive_interval) {

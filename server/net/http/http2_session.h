@@ -23,8 +23,8 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
   bool idle() const override { return calls_.empty(); }
   Unsent Tick() override;
   bool Shed() override;
-  void Drain() override;
-  void AskToReconnect() override { Drain(); }
+  void Drain(absl::Duration grace) override;
+  void AskToReconnect() override { Drain(absl::InfiniteDuration()); }
   void OnClose() override;
 
  private:
@@ -32,6 +32,7 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
 
   // The client's SETTINGS frame completes the handshake, so cancel the handshake timeout.
   void OnSettings() override { connection_->CloseAt(absl::InfiniteDuration()); }
+  void OnGoAwayNoticed() override { StopAccepting(); }
   void OnFlood(std::string_view reason) override;
   Http2Stream* OnRequest() override;
   void OnHeader(Http2Stream& stream, std::string_view name, std::string_view value) override {
@@ -58,9 +59,13 @@ class Http2Session final : public CallSession, private Http2Endpoint::Owner {
   }
   void OpenWindow(HttpCall& call) override;
 
+  void StopAccepting();  // Sends the final GOAWAY.
+
   Http2Endpoint endpoint_;
   absl::Duration last_input_;
   absl::Duration pinged_at_ = -absl::InfiniteDuration();  // When the server last sent a ping.
+  // When to send the final GOAWAY if the client hasn't confirmed the first one by then.
+  absl::Duration accepts_until_ = absl::InfiniteDuration();
 };
 
 }  // namespace kv::api

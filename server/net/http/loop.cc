@@ -159,7 +159,7 @@ void HttpLoop::BeginStop(absl::Duration grace) {
   event_loop_->Post([this, grace] {
     stage_ = Stage::kStopping;
     listeners_.clear();
-    for (const auto& connection : connections_) connection->Drain();
+    for (const auto& connection : connections_) connection->Drain(grace);
     TickAfter(absl::ZeroDuration());
     event_loop_->PostAfter(grace, [this] {
       for (const auto& connection : connections_) connection->Close();

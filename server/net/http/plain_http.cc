@@ -49,17 +49,18 @@ absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
     size_t skipped = 0;
     if (ignores_rest_) {
       skipped = bytes.size();
-    } else if (depth_ == 0) {
+    } else if (depth_ == 0 && !keeps_whole_) {
       skipped = std::min(bytes.find_first_not_of(" \t\r\n"), bytes.size());
     }
     const bool ignored = skipped > 0;
-    const size_t size = ignored ? skipped : Scan(bytes);
+    size_t size = skipped;
+    if (!ignored) size = keeps_whole_ ? bytes.size() : Scan(bytes);
     received_ += size;
     if (received_ > bytes_max) {
       return ResourceExhausted("the JSON text of the request is larger than {} bytes", bytes_max);
     }
     if (!ignored) text_ += bytes.substr(0, size);
-    if (!ignored && depth_ == 0) Emit(messages);
+    if (!ignored && depth_ == 0 && !keeps_whole_) Emit(messages);
     bytes.remove_prefix(size);
   }
   return absl::OkStatus();
@@ -93,7 +94,7 @@ size_t JsonSplitter::Scan(std::string_view bytes) {
 }
 
 void JsonSplitter::Finish(MessageDeframer& messages) {
-  if (text_.empty() && !accepts_many_ && !ignores_rest_) text_.append("{}");
+  if (Trim(text_).empty() && !accepts_many_ && !ignores_rest_) text_.append("{}");
   if (!text_.empty()) Emit(messages);
 }
 

@@ -23,6 +23,8 @@ class JsonSplitter {
  public:
   // Treats the body as a stream of objects. By default, text after the first object is ignored.
   void AcceptMany() { accepts_many_ = true; }
+  // Doesn't split the body, so the JSON parser sees all of it and must limit its depth.
+  void KeepWhole() { keeps_whole_ = true; }
   // Adds complete objects to `messages`. Fails if an object exceeds `bytes_max`.
   absl::Status Add(std::string_view bytes, size_t bytes_max, MessageDeframer& messages);
   // Call this at the end of the body. An empty body counts as {}, unless AcceptMany was called.
@@ -39,6 +41,7 @@ class JsonSplitter {
   bool in_string_ = false;
   bool escaped_ = false;
   bool accepts_many_ = false;
+  bool keeps_whole_ = false;
   bool ignores_rest_ = false;  // The rest of the body is ignored.
 };
 

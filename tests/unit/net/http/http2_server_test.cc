@@ -829,8 +829,12 @@ TEST_CASE("a stop lets running calls finish and accepts no new ones") {
   client.Send(Unary(1, "/t/Park", ""));
   port.AwaitParked(1);
   std::thread stop([&] { port.server.Stop(absl::Seconds(60)); });
-  while (!client.goaway) REQUIRE(client.ReadFrame());
-  CHECK(client.goaway == NGHTTP2_NO_ERROR);
+  // The first GOAWAY is only a notice. This client ignores the ping, so a timeout sends the second.
+  for (int step = 0; step < 2; ++step) {
+    client.goaway.reset();
+    while (!client.goaway) REQUIRE(client.ReadFrame());
+    CHECK(client.goaway == NGHTTP2_NO_ERROR);
+  }
   client.Send(Unary(3, "/t/Park", ""));
   idle.Drain();
   CHECK(idle.closed);

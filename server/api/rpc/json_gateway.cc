@@ -19,6 +19,7 @@
 #include "base/runtime/fair_queue.h"
 #include "base/status.h"
 #include "server/api/rpc/json_paths.h"
+#include "server/api/rpc/strict_json.h"
 
 namespace kv::api {
 namespace {
@@ -56,18 +57,13 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
                          field);
 }
 
-Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
-  if (!json.starts_with('{')) return InvalidJson(*method.input_type(), "");
-  // Estimate the number of elements from the punctuation. Keys and values don't distort the
-  // count, because they are in base64.
-  const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
-  if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
-    return InvalidArgument("the request has more than {} fields and list elements; split it",
-                           kJsonElementsMax);
-  }
+// kvd's own methods use all of a request or refuse it, whereas etcd's ignore what they don't know.
+bool IsStrict(const pb::MethodDescriptor& method) { return method.file()->package() == "kvd.v1"; }
+
+Converted ParseRequest(const pb::MethodDescriptor& method, std::string json) {
   const auto message = NewMessage(method.input_type());
   pb::util::JsonParseOptions options;
-  options.ignore_unknown_fields = true;
+  options.ignore_unknown_fields = !IsStrict(method);
   const auto status = pb::util::JsonStringToMessage(json, message.get(), options);
   if (status.ok()) return message->SerializeAsString();
   // etcd accepts the line breaks that base64(1) inserts, so retry without them. They aren't removed
@@ -75,8 +71,24 @@ Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) 
   const size_t size = json.size();
   // The first pair leaves an escaped backslash as it is, so that it can't start a \n or \r.
   absl::StrReplaceAll({{R"(\\)", R"(\\)"}, {R"(\n)", ""}, {R"(\r)", ""}}, &json);
-  if (json.size() < size) return RequestFromJson(method, std::move(json));
+  if (json.size() < size) return ParseRequest(method, std::move(json));
   return InvalidJson(*method.input_type(), std::string(status.message()));
+}
+
+Converted RequestFromJson(const pb::MethodDescriptor& method, std::string json) {
+  // Estimate the number of elements from the punctuation. Keys and values don't distort the
+  // count, because they are in base64.
+  const auto begins_element = [](char c) { return c == ',' || c == '{' || c == '['; };
+  if (std::ranges::count_if(json, begins_element) > kJsonElementsMax) {
+    return InvalidArgument("the request has more than {} fields and list elements; split it",
+                           kJsonElementsMax);
+  }
+  if (IsStrict(method)) {
+    RETURN_IF_ERROR(CheckStrictJson(*method.input_type(), json));
+    json.erase(0, json.find('{'));  // The check allows a byte order mark, but protobuf doesn't.
+  }
+  if (!json.starts_with('{')) return InvalidJson(*method.input_type(), "");
+  return ParseRequest(method, std::move(json));
 }
 
 // Parses `bytes` into a message instead of converting them directly. A service may build a response
@@ -319,7 +331,8 @@ void JsonGateway::AddTo(RpcMethods& methods) {
                    .format = method->server_streaming() ? kJsonLines : kJson,
                    .authenticate = found->second.authenticate,
                    .timeout = found->second.timeout,
-                   .translate = found->second.translate});
+                   .translate = found->second.translate,
+                   .strict = IsStrict(*method)});
   }
   // Add a fallback for all other paths under /v3/. It fails as early as the authentication step.
   const auto not_found = [](const std::shared_ptr<RpcCall>& call, const std::string&) {

@@ -43,9 +43,10 @@ kv_module(kvctl COLD
        kvctl/commands/quota_command.cc kvctl/offline/cluster_folder.cc kvctl/offline/init_commands.cc
        kvctl/offline/host_secrets.cc kvctl/cli/suggestions.cc
        kvctl/cli/supervisor.cc
+       kvctl/commands/import_tree.cc kvctl/output/config_tree.cc kvctl/remote/bulk_writes.cc
   DEPS kv_client kv_command_line kv_storage_etcd fmt::fmt nlohmann_json::nlohmann_json Threads::Threads
        kv_password_hash kv_ops_backup kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
-       ZLIB::ZLIB CLI11::CLI11 kv_recovery_plan)
+       ZLIB::ZLIB CLI11::CLI11 kv_recovery_plan kv_yaml)
 # CLI11 is slow to compile, so a change of another file should not compile it again.
 set_source_files_properties(kvctl/cli/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 

@@ -19,10 +19,13 @@
 #include "base/owned_path.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/import_tree.h"
 #include "client/kvctl/commands/progress.h"
+#include "client/kvctl/output/config_tree.h"
 #include "client/kvctl/output/json_lines.h"
 #include "client/kvctl/output/progress_line.h"
-#include "proto/etcd/errors.h"
+#include "client/kvctl/remote/bulk_writes.h"
+#include "proto/kvd/v1/kv.pb.h"
 
 namespace kv::kvctl {
 namespace {
@@ -36,6 +39,15 @@ constexpr auto kPutRetryDelay = std::chrono::milliseconds(100);
 constexpr auto kTickInterval = std::chrono::milliseconds(200);  // For redraws and signal checks.
 constexpr auto kSaveInterval = std::chrono::seconds(1);
 
+constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kImportWithTtl{
+    "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
+
+std::string RefusedPutText(const std::string& file, uint64_t line, const absl::Status& status,
+                           const ImportedPair& pair) {
+  return fmt::format("{}:{}: {} (key {}, value of {} bytes)", file, line, Text(status),
+                     GoQuoted(pair.key.substr(0, 64)), pair.value.size());
+}
+
 double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
 
 struct ImportPlan {
@@ -45,6 +57,48 @@ struct ImportPlan {
   client::CallOptions call;
   uint64_t bytes_total = 0;  // The size of the input, or 0 if it is unknown.
 };
+
+struct NumberedPair : ImportedPair {
+  uint64_t line = 0;
+};
+
+// Reads a regular file to its end, and then returns to where it began. Finds every malformed line,
+// and asks the server about the longest key and the largest pair.
+int CheckWholeFile(const std::string& name, std::FILE* file, const Session& session) {
+  constexpr size_t kAlwaysFitsBytes = 1 << 10;
+  constexpr size_t kTxnOverheadBytes = 32;  // Keeps the rehearsal from being larger than the put.
+  const auto size_of = [](const ImportedPair& pair) { return pair.key.size() + pair.value.size(); };
+  const off_t start = ftello(file);
+  NumberedPair longest, largest;
+  for (LineReader reader(file);;) {
+    const absl::StatusOr<std::string> line = reader.Next();
+    if (absl::IsOutOfRange(line.status())) break;
+    if (absl::IsDataLoss(line.status()))
+      return Fail(kInputOutput, name + " " + Text(line.status()));
+    if (line.ok() && IsBlankLine(*line)) continue;
+    const absl::StatusOr<ImportedPair> pair = line.ok() ? ParseLine(*line) : line.status();
+    if (!pair.ok()) {
+      return Fail(kInvalidInput, fmt::format("{}:{}: {}; nothing was imported", name,
+                                             reader.lines(), Text(pair.status())));
+    }
+    if (pair->key.size() > longest.key.size()) longest = {*pair, reader.lines()};
+    if (size_of(*pair) > size_of(largest)) largest = {*pair, reader.lines()};
+  }
+  for (const NumberedPair* pair : {&longest, &largest}) {
+    if (size_of(*pair) <= kAlwaysFitsBytes) continue;
+    pb::TxnRequest txn;
+    pb::PutRequest& put = *txn.add_success()->mutable_request_put();
+    put.set_key(pair->key);
+    put.set_value(pair->value.substr(std::min(pair->value.size(), kTxnOverheadBytes)));
+    // The import itself retries or reports all other errors.
+    if (const absl::Status status = Rehearse(session, txn).status; ExceedsLimits(status)) {
+      return Fail(kError,
+                  RefusedPutText(name, pair->line, status, *pair) + "; nothing was imported");
+    }
+  }
+  if (fseeko(file, start, SEEK_SET) == 0) return kOk;
+  return Fail(kInputOutput, fmt::format("{} cannot be read: {}", name, std::strerror(errno)));
+}
 
 // Imports the key-value pairs of a file, keeping many puts in flight.
 //
@@ -82,11 +136,7 @@ class Import {
   }
 
  private:
-  struct Put {
-    uint64_t line = 0;
-    std::string key;
-    std::string value;
-  };
+  using Put = NumberedPair;
   struct Retry {
     Clock::time_point due;
     std::shared_ptr<Put> put;
@@ -124,7 +174,7 @@ class Import {
   void ReadOne(std::unique_lock<std::mutex>& lock) {
     lock.unlock();
     absl::StatusOr<std::string> line = reader_.Next();
-    bool blank = line.ok() && line->find_first_not_of(" \t\r") == std::string::npos;
+    bool blank = line.ok() && IsBlankLine(*line);
     absl::StatusOr<ImportedPair> pair = ImportedPair();
     if (!line.ok()) {
       pair = line.status();
@@ -143,9 +193,12 @@ class Import {
                   fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status())));
     }
     if (!pair.ok()) return Stop(kInputOutput, options_.file + " " + Text(pair.status()));
-    if (pair->has_lease) ++pairs_with_lease_;
-    auto put =
-        std::make_shared<Put>(Put{reader_.lines(), std::move(pair->key), std::move(pair->value)});
+    if (pair->ttl_seconds == 0) {
+      ++expired_;
+      return Acknowledge(reader_.lines());
+    }
+    if (pair->has_lease && !pair->ttl_seconds) ++pairs_without_ttl_;
+    auto put = std::make_shared<Put>(Put{*std::move(pair), reader_.lines()});
     // Wait until any earlier put of the same key is acknowledged.
     while (unacknowledged_keys_.contains(put->key) && !Stopped()) {
       SendDue(lock);
@@ -179,18 +232,51 @@ class Import {
   void Send(std::unique_lock<std::mutex>& lock, std::shared_ptr<Put> put) {
     ++calls_in_flight_;
     lock.unlock();
-    pb::PutRequest request;
-    request.set_key(put->key);
-    request.set_value(put->value);
-    client_.Call(client::kPut, request, options_.call,
-                 [this, put](client::CallResult<pb::PutResponse> answer) mutable {
-                   Answered(std::move(put), answer);
-                 });
+    if (put->ttl_seconds) {
+      SendWithTtl(put);
+    } else {
+      SendPut(put, /*lease=*/0);
+    }
     lock.lock();
   }
 
+  void SendPut(const std::shared_ptr<Put>& put, int64_t lease) {
+    pb::PutRequest request;
+    request.set_key(put->key);
+    request.set_value(put->value);
+    request.set_lease(lease);
+    client_.Call(client::kPut, request, options_.call,
+                 [this, put](const auto& answer) { Answered(put, answer); });
+  }
+
+  void SendWithTtl(const std::shared_ptr<Put>& put) {
+    kvd::v1::PutWithTtlRequest request;
+    request.set_key(put->key);
+    request.set_value(put->value);
+    request.set_ttl_seconds(*put->ttl_seconds);
+    client_.Call(kImportWithTtl, request, options_.call, [this, put](const auto& answer) {
+      const absl::Status& status = answer.status;
+      // etcd lacks this method, and only etcd's API tells an overloaded member from a full one.
+      if (absl::IsUnimplemented(status) || absl::IsFailedPrecondition(status) ||
+          (absl::IsResourceExhausted(status) && !IsTransient(status))) {
+        return SendWithOwnLease(put);
+      }
+      Answered(put, answer);
+    });
+  }
+
+  void SendWithOwnLease(const std::shared_ptr<Put>& put) {
+    pb::LeaseGrantRequest request;
+    request.set_ttl(*put->ttl_seconds);
+    client_.Call(client::kLeaseGrant, request, options_.call, [this, put](const auto& answer) {
+      if (answer.ok()) return SendPut(put, answer.response.id());
+      Answered(put, answer);
+    });
+  }
+
   // Records the result of a put, and schedules a retry if needed. Runs on a gRPC thread.
-  void Answered(std::shared_ptr<Put> put, const client::CallResult<pb::PutResponse>& answer) {
+  template <typename Response>
+  void Answered(std::shared_ptr<Put> put, const client::CallResult<Response>& answer) {
     std::lock_guard lock(mutex_);
     --calls_in_flight_;
     changed_.notify_all();
@@ -200,22 +286,16 @@ class Import {
       ++imported_;
       return Acknowledge(put->line);
     }
-    std::string text = Text(answer.status);
     if (answer.outcome == client::WriteOutcome::kUnknown) {
       unknown_outcome_lines_[std::hash<std::string>()(put->key)] = put->line;
     }
     // A put with an unknown outcome is safe to retry, because the retry writes the same value.
-    bool should_retry = answer.outcome == client::WriteOutcome::kUnknown ||
-                        absl::IsUnavailable(answer.status) ||
-                        absl::IsDeadlineExceeded(answer.status) ||
-                        text == api::Error::kTooManyRequests.text || IsRateLimited(answer.status);
-    if (should_retry) {
-      last_error_ = answer.endpoint + ": " + text;
+    if (answer.outcome == client::WriteOutcome::kUnknown || IsTransient(answer.status)) {
+      last_error_ = answer.endpoint + ": " + Text(answer.status);
       retries_.push_back({.due = Clock::now() + kPutRetryDelay, .put = std::move(put)});
       return;
     }
-    Stop(kError, fmt::format("{}:{}: {} (key {}, value of {} bytes)", options_.file, put->line,
-                             text, GoQuoted(put->key.substr(0, 64)), put->value.size()));
+    Stop(kError, RefusedPutText(options_.file, put->line, answer.status, *put));
   }
 
   void Acknowledge(uint64_t line) {
@@ -276,10 +356,12 @@ class Import {
   }
 
   int Conclude(std::unique_lock<std::mutex>& lock) {
-    if (pairs_with_lease_ > 0) {
-      Warn(
-          fmt::format("{} keys had a lease; leases are not imported, so these keys will not expire",
-                      pairs_with_lease_));
+    if (pairs_without_ttl_ > 0) {
+      Warn(fmt::format("{} had a lease but no \"ttl_seconds\", and will not expire",
+                       CountOfKeys(pairs_without_ttl_)));
+    }
+    if (expired_ > 0) {
+      Warn(fmt::format("skipped {} that had expired before the export", CountOfKeys(expired_)));
     }
     if (Interrupted()) Stop(kNotHealthy, "interrupted");
     if (code_ == kOk) {
@@ -340,7 +422,8 @@ class Import {
   bool at_end_ = false;
   uint64_t imported_ = 0;
   uint64_t repeated_ = 0;
-  uint64_t pairs_with_lease_ = 0;
+  int64_t pairs_without_ttl_ = 0;
+  int64_t expired_ = 0;
   bool save_warned_ = false;  // Whether the warning about a failed SaveProgress was printed.
   // Maps the hash of a key to the line whose put of that key had an unknown outcome.
   std::map<size_t, uint64_t> unknown_outcome_lines_;
@@ -358,6 +441,10 @@ class Import {
 struct ImportArguments : Arguments {
   absl::Duration timeout =
       Bind(&timeout, "timeout", "give up if no put is acknowledged for this long", "1m");
+  std::optional<std::string> tree =
+      Bind(&tree, "tree", "read a YAML or JSON mapping, and store it under this prefix");
+  bool dry_run = Bind(&dry_run, "dry-run", "with --tree, show the changes without making them");
+  bool prune = Bind(&prune, "prune", "with --tree, delete the keys that the file lacks");
 };
 
 absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const ImportPlan& options,
@@ -391,6 +478,11 @@ Outcome RunImport(const ImportArguments& arguments) {
   if (timeout < absl::Seconds(1) || timeout > absl::Hours(24 * 30)) {
     return InvalidArgument("--timeout is {}; it must be between 1s and 720h", GoDuration(timeout));
   }
+  if (arguments.tree) {
+    RETURN_IF_ERROR(CheckTreePrefix(*arguments.tree));
+  } else if (arguments.dry_run || arguments.prune) {
+    return InvalidArgument("--dry-run and --prune need --tree; they don't work with JSON lines");
+  }
   options.timeout = absl::ToChronoNanoseconds(timeout);
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   options.call = session.call_options();
@@ -404,14 +496,20 @@ Outcome RunImport(const ImportArguments& arguments) {
   const absl::Cleanup close_file = [&] {
     if (!from_stdin) std::fclose(file);
   };
-  if (from_stdin) {
-    options.file = "standard input";
-  } else {
-    options.progress_path = options.file + ".progress";
-    struct stat facts{};
-    if (fstat(fileno(file), &facts) == 0 && S_ISREG(facts.st_mode)) {
-      options.bytes_total = static_cast<uint64_t>(facts.st_size);
-    }
+  if (from_stdin) options.file = "standard input";
+  if (arguments.tree) {
+    return ImportTree(arguments, session,
+                      {.file = options.file,
+                       .prefix = *arguments.tree,
+                       .dry_run = arguments.dry_run,
+                       .prune = arguments.prune,
+                       .timeout = timeout},
+                      file);
+  }
+  if (!from_stdin) options.progress_path = options.file + ".progress";
+  if (struct stat facts{}; fstat(fileno(file), &facts) == 0 && S_ISREG(facts.st_mode)) {
+    options.bytes_total = static_cast<uint64_t>(facts.st_size);
+    if (const int code = CheckWholeFile(options.file, file, session); code != kOk) return code;
   }
   CatchInterrupts();
 
@@ -432,9 +530,10 @@ Command ImportCommand() {
           .summary = "Import key-value pairs from a file",
           .arguments = "<file>",
           .text =
-              "The file must be in the format produced by `kvctl export`: one JSON object per\n"
-              "line, with the key and value in base64. Other fields are ignored, and leases are\n"
-              "not imported. Use `-` to read standard input.\n\n"
+              "Reads JSON lines as `kvctl export` writes them: one object per line, with \"key\"\n"
+              "and \"value\" in base64, and \"ttl_seconds\" if the key expires. Use `-` to read\n"
+              "standard input. kvctl checks a regular file completely before it writes, but\n"
+              "imports a pipe line by line.\n\n"
               "Progress is saved in <file>.progress until the import completes, so you can\n"
               "resume an interrupted import by running the same command again. An import from\n"
               "standard input cannot be resumed.\n\n"
@@ -442,9 +541,16 @@ Command ImportCommand() {
               "outcome is unknown, so a new key's version may be greater than 1. If a key\n"
               "appears more than once, the last line normally wins. kvctl warns you if a\n"
               "delayed put from an earlier line could still overwrite it.\n\n"
+              "With --tree, the file is a YAML or JSON mapping. Nested names become path\n"
+              "segments below the prefix, and values are stored exactly as typed. kvctl writes\n"
+              "only the keys that differ, and stops if one of them changes concurrently. The\n"
+              "changes are atomic if they fit in one transaction; otherwise kvctl warns you\n"
+              "first. Keys with a lease or TTL keep it, and --prune never deletes them.\n"
+              "Pruning with an empty file needs --yes.\n\n"
               "Exit codes: 2 if the cluster is unreachable, 3 if a line is malformed, 5 if\n"
-              "interrupted, 6 if the file cannot be read.\n\n"
+              "interrupted, 6 if the file cannot be read, 9 after a concurrent change.\n\n"
               "Examples:\n"
+              "  kvctl import --tree /app/ app.yaml --prune --dry-run\n"
               "  kvctl import pairs.jsonl\n"
               "  kvctl --endpoints db1:2379,db2:2379,db3:2379 import pairs.jsonl\n"
               "  kvctl --endpoints old:2379 export | kvctl --endpoints new:2379 import -",

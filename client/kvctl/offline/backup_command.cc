@@ -59,6 +59,14 @@ struct BackupExportArguments : ScratchArguments {
   std::string prefix = Bind(&prefix, "prefix", "export only keys with this prefix");
 };
 
+// Returns the time that a restored cluster would give the lease, or nullopt for a permanent key.
+std::optional<int64_t> SavedTtl(const Mvcc& store, int64_t id) {
+  if (id == 0) return std::nullopt;
+  const std::optional<Lease> lease = store.FindLease(id);
+  if (!lease || lease->ended()) return 0;
+  return lease->remaining > 0 ? lease->remaining : lease->ttl;
+}
+
 Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
   const std::string& prefix = arguments.prefix;
   const KeyRange range = KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
@@ -69,7 +77,7 @@ Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
     for (; iterator.Next() && iterator.ReadValue(); ++keys) {
       mvccpb::KeyValue pair;
       FillKeyValue(iterator.key(), iterator.record(), pair);
-      Print(FormatLine(pair));
+      Print(FormatLine(pair, SavedTtl(*replay.store().mvcc(), pair.lease())));
       if (std::ferror(stdout) != 0) return kInputOutput;  // main() reports the error.
       if (Interrupted()) return Fail(kInterrupted, "interrupted; the export is incomplete");
     }
@@ -239,7 +247,7 @@ std::vector<Command> ReplayCommands() {
       .name = "export",
       .summary = "Export keys from a continuous backup as JSON lines",
       .text =
-          "`kvctl import` reads this format, but it overwrites newer values and drops leases.\n"
+          "`kvctl import` reads this format, but it overwrites newer values.\n"
           "To recover deleted keys, use `kvctl revert --from-backup` instead.\n\n"
           "Examples:\n"
           "  kvctl backup export file:///mnt/backups --to-time '10m ago' --prefix /app/ > "

@@ -1,11 +1,14 @@
-// The file format of `kvctl import` and `kvctl export`. Each line is a JSON object for one key,
-// with etcd's field names and with the key and value in base64:
+// The default file format of `kvctl import` and `kvctl export`. Each line is a JSON object for one
+// key, with etcd's field names and with the key and value in base64:
 //
 //   {"key":"Zm9v","create_revision":5,"mod_revision":5,"version":1,"value":"YmFy"}
+//
+// A key that expires also has "lease", and "ttl_seconds" with the time that it had left.
 #pragma once
 
 #include <cstdint>
 #include <cstdio>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -18,13 +21,17 @@ struct ImportedPair {
   std::string key;
   std::string value;
   bool has_lease = false;
+  std::optional<int64_t> ttl_seconds = {};  // 0 if the key had expired when it was exported.
+  bool is_exported = false;                 // Whether the line has revisions or a version.
 };
 
-// Parses one line. A missing value means an empty value. Fields other than key, value and lease are
-// ignored. The error message describes the problem, but does not contain the line number.
+// Parses one line that isn't blank. Only an exported line may omit its value, which is then empty.
+// The error message describes the problem, but does not contain the line number.
 absl::StatusOr<ImportedPair> ParseLine(std::string_view line);
+bool IsBlankLine(std::string_view line);
 
-std::string FormatLine(const mvccpb::KeyValue& pair);  // Ends with a newline.
+// Returns a line that ends with a newline. `ttl_seconds` is as in ImportedPair.
+std::string FormatLine(const mvccpb::KeyValue& pair, std::optional<int64_t> ttl_seconds = {});
 
 // Reads a file line by line. Does not close the file.
 class LineReader {

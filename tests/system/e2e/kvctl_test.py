@@ -468,7 +468,7 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
 
     for command in "get k", "put k v", "find", "history k", "member list", "auth enable":
         expect_no_leader(*command.split(), code=1)
-    expect_no_leader("import", "-", "--timeout=1s", stdin='{"key":"aw=="}\n', code=2)
+    expect_no_leader("import", "-", "--timeout=1s", stdin='{"key":"aw==","value":""}\n', code=2)
     watch = cli.terminal("kvctl", "watch", "after", "--rev=1")
     watch.expect("the watch will resume")
     assert "no leader" in watch.text

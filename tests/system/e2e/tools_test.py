@@ -168,10 +168,10 @@ def test_import_warns_if_a_late_put_may_undo_a_later_line(new_cluster):
         stderr=subprocess.PIPE,
         text=True,
     ) as run:
-        print(json.dumps({"key": b64("first")}), file=run.stdin, flush=True)
+        print(json.dumps({"key": b64("first"), "value": ""}), file=run.stdin, flush=True)
         await_condition("the first key", lambda: pairs(other))
         follower.signal(signal.SIGSTOP)
-        _, said = run.communicate(2 * (json.dumps({"key": b64("k")}) + "\n"), timeout=TIMEOUT)
+        _, said = run.communicate(2 * (json.dumps({"key": b64("k"), "value": ""}) + "\n"), timeout=TIMEOUT)
     assert 'line 3 repeats the key "k" from line 2' in said
 
 

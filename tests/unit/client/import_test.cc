@@ -33,8 +33,8 @@ TEST_CASE("import reads the lines that export writes") {
   CHECK_FALSE(read->has_lease);
 }
 
-TEST_CASE("a line needs a key, but no value") {
-  CHECK(ParseLine(R"({"key":"YQ=="})")->value.empty());
+TEST_CASE("an exported line needs a key, but no value") {
+  CHECK(ParseLine(R"({"key":"YQ==","version":1})")->value.empty());
   CHECK(ParseLine(R"({"key":"YQ==","value":"Yg==","lease":12})")->has_lease);
   CHECK_FALSE(ParseLine(R"({"key":"YQ==","value":"Yg==","lease":0})")->has_lease);
   CHECK(ParseLine(R"( {"value":"Yg==","version":3,"key":"YQ=="} )")->key == "a");
@@ -51,6 +51,7 @@ TEST_CASE("a malformed line is refused with the reason") {
       {R"(["YQ=="])", "not a JSON object"},
       {R"({"value":"YQ=="})", "\"key\" is missing"},
       {R"({"key":""})", "\"key\" is missing or empty"},
+      {R"({"key":"YQ=="})", "\"value\" is missing"},
       {R"({"key":5})", "\"key\" is not a string"},
       {R"({"key":"YQ"})", "\"key\" is not valid base64"},
       {R"({"key":"Y?=="})", "\"key\" is not valid base64"},

@@ -29,6 +29,27 @@ int ShowCandidates(const std::vector<std::string>& words) {
   return kOk;
 }
 
+// Fails if the command would ignore a part of its command line.
+absl::Status CheckAllIsUsed(const Arguments& arguments) {
+  RETURN_IF_ERROR(CheckNoExtraArguments(arguments));
+  // Each row lists flags of which only one takes effect.
+  constexpr const char* kAlternatives[] = {"endpoints,discovery-srv",
+                                           "user,auth-jwt-token,token-file",
+                                           "password,password-file,password-command"};
+  for (const char* row : kAlternatives) {
+    std::vector<std::string> given = SplitAtCommas(row);
+    std::erase_if(given, [&arguments](const std::string& name) {
+      const Field field = GlobalFlag(name).field;
+      return !arguments.OnCommandLine(field) || arguments.TextOf(field).empty();
+    });
+    if (given.size() > 1) {
+      return InvalidArgument("--{} cannot be combined with --{}", given[0], given[1]);
+    }
+  }
+  // Other commands check --write-out when they open their session.
+  return arguments.command->offline ? Session::OpenOffline(arguments).status() : absl::OkStatus();
+}
+
 int Run(std::vector<std::string> words) {
   if (!words.empty() && words[0] == "--version") words[0] = "version";
   if (!words.empty() && words[0] == "__complete") {
@@ -43,9 +64,7 @@ int Run(std::vector<std::string> words) {
     return kOk;
   }
   if (!CalledAsEtcd()) {
-    if (const absl::Status surplus = CheckNoExtraArguments(*arguments); !surplus.ok()) {
-      return Fail(surplus);
-    }
+    if (const absl::Status used = CheckAllIsUsed(*arguments); !used.ok()) return Fail(used);
   }
   if (!arguments->command->offline) {
     const absl::Status status = AddKvctlVariables(*arguments, Warn);

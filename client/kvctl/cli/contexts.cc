@@ -17,6 +17,7 @@
 #include "base/file.h"
 #include "base/owned_path.h"
 #include "base/quoting.h"
+#include "base/yaml.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/offline/owner_env.h"
 
@@ -62,38 +63,60 @@ std::string Resolved(const std::string& flag, const std::string& value, const fs
   return (directory / value).lexically_normal();
 }
 
-// ParseContext and ParseContexts throw YAML::Exception if a node has an unexpected type.
-absl::StatusOr<Context> ParseContext(const YAML::Node& settings) {
-  if (!settings.IsMap() && !settings.IsNull()) return InvalidArgument("a context must be a map");
+absl::Status ErrorAtNode(const YamlNode& node, std::string_view text) {
+  return InvalidArgument("line {}: {}", node.line, text);
+}
+
+absl::StatusOr<std::string> ContextValueOf(const YamlNode& setting) {
+  if (setting.IsNull()) return "";
+  if (setting.IsScalar()) return setting.text;
+  if (setting.key != "endpoints" || !setting.IsList() ||
+      !std::ranges::all_of(setting.items, &YamlNode::IsScalar)) {
+    return ErrorAtNode(setting, setting.key + " must be a single value");
+  }
+  std::vector<std::string> endpoints;
+  for (const YamlNode& item : setting.items) endpoints.push_back(item.text);
+  return fmt::to_string(fmt::join(endpoints, ","));
+}
+
+absl::StatusOr<Context> ParseContext(const YamlNode& settings) {
+  if (!settings.IsMap() && !settings.IsNull())
+    return ErrorAtNode(settings, "a context must be a map");
   Context context;
-  for (const auto& setting : settings) {
-    const auto name = setting.first.as<std::string>();
-    if (setting.second.IsNull()) continue;
-    context[name] =
-        setting.second.IsSequence()
-            ? fmt::format("{}", fmt::join(setting.second.as<std::vector<std::string>>(), ","))
-            : setting.second.as<std::string>();
-    RETURN_IF_ERROR(CheckSetting(name, context[name]));
+  for (const YamlNode& setting : settings.items) {
+    if (setting.IsNull() && std::ranges::count(kContextFlags, setting.key) > 0) continue;
+    ASSIGN_OR_RETURN(context[setting.key], ContextValueOf(setting));
+    const absl::Status status = CheckSetting(setting.key, context[setting.key]);
+    if (!status.ok()) return ErrorAtNode(setting, Message(status));
+  }
+  const auto has = [&context](const char* name) {
+    return context.contains(name) && !context.at(name).empty();
+  };
+  for (const auto& [one, other] :
+       {std::pair{"endpoints", "discovery-srv"}, {"password-file", "password-command"}}) {
+    if (!has(one) || !has(other)) continue;
+    return ErrorAtNode(*settings.Find(other),
+                       fmt::format("{} cannot be combined with {}", other, one));
   }
   return context;
 }
 
-absl::Status ParseContexts(const YAML::Node& file, Contexts& contexts) {
+absl::Status ParseContexts(std::string_view text, Contexts& contexts) {
+  ASSIGN_OR_RETURN(const YamlNode file, LoadYaml(text));
   if (!file.IsMap() && !file.IsNull()) {
-    return InvalidArgument("expected the keys current-context and contexts");
+    return ErrorAtNode(file, "expected the keys current-context and contexts");
   }
-  for (const auto& entry : file) {
-    const auto key = entry.first.as<std::string>();
-    if (key == "current-context") {
-      contexts.current = entry.second.IsNull() ? "" : entry.second.as<std::string>();
-    } else if (key != "contexts") {
-      return InvalidArgument("unknown key {}; expected current-context or contexts", key);
-    } else if (!entry.second.IsMap() && !entry.second.IsNull()) {
-      return InvalidArgument("contexts must be a map from names to settings");
+  for (const YamlNode& entry : file.items) {
+    if (entry.key == "current-context") {
+      ASSIGN_OR_RETURN(contexts.current, ContextValueOf(entry));
+    } else if (entry.key != "contexts") {
+      return ErrorAtNode(
+          entry, fmt::format("unknown key {}; expected current-context or contexts", entry.key));
+    } else if (!entry.IsMap() && !entry.IsNull()) {
+      return ErrorAtNode(entry, "contexts must be a map from names to settings");
     } else {
-      for (const auto& context : entry.second) {
-        ASSIGN_OR_RETURN(contexts.by_name[context.first.as<std::string>()],
-                         ParseContext(context.second));
+      for (const YamlNode& context : entry.items) {
+        ASSIGN_OR_RETURN(contexts.by_name[context.key], ParseContext(context));
       }
     }
   }
@@ -266,12 +289,7 @@ absl::StatusOr<Contexts> Contexts::Load() {
   const std::string name = StableName(file, path);
   const absl::StatusOr<std::string> text = ReadWholeFile(name);
   if (!text.ok()) return InvalidArgument(absl::StrReplaceAll(Text(text.status()), {{name, path}}));
-  absl::Status status;
-  try {
-    status = ParseContexts(YAML::Load(*text), contexts);
-  } catch (const YAML::Exception& error) {
-    status = InvalidArgument("line {}: {}", error.mark.line + 1, error.msg);
-  }
+  const absl::Status status = ParseContexts(*text, contexts);
   if (!status.ok()) return InvalidArgument("{}: {}", path, Message(status));
   return contexts;
 }
@@ -283,6 +301,10 @@ absl::Status Contexts::Save() const {
   YAML::Node file;
   if (!current.empty()) file["current-context"] = current;
   file["contexts"] = by_name;
+  const std::string text = YAML::Dump(file) + "\n";
+  if (Contexts again; !ParseContexts(text, again).ok() || again.by_name != by_name) {
+    return InvalidArgument("cannot save the contexts, because a name or value is not plain text");
+  }
   std::error_code error;
   // If the file is a symlink, write to its target instead of replacing the link.
   const std::string target = fs::weakly_canonical(Path(), error);
@@ -291,7 +313,7 @@ absl::Status Contexts::Save() const {
   const uid_t user = OwnedPath(Path(), OwnedPath::Use::kOpen).user();
   const bool target_has_other_owner = user != 0 && user != OwnedPath(target).user();
   const std::string& path = error || target_has_other_owner ? Path() : target;
-  return AsGeneralError(WriteAsOwner(path, YAML::Dump(file) + "\n", /*create_parents=*/true));
+  return AsGeneralError(WriteAsOwner(path, text, /*create_parents=*/true));
 }
 
 absl::Status Contexts::RequireKnown(const std::string& name) const {

@@ -319,10 +319,20 @@ class Parser {
     });
   }
 
-  // Repeating a flag replaces its value, or appends to the value if the flag is a list.
+  // Repeating a list flag appends to it. A global flag takes its last value, so that users can
+  // override the flags of a shell alias. A command's own flag must not drop a value.
   void SetFlag(const Flag& flag, const std::string& value) {
     error_.Update(flag.Check(value, fmt::format("\"--{}\"", flag.name), "argument"));
+    const bool is_number = flag.type == cli::Type::kInt || flag.type == cli::Type::kDuration;
+    if (is_number && value.find('-') != value.npos && !CalledAsEtcd()) {
+      error_.Update(InvalidArgument("--{} must not be negative", flag.name));
+    }
     const bool appends = flag.type == cli::Type::kList && arguments_.Given(flag.field);
+    const bool is_own = std::holds_alternative<std::string_view>(flag.field);
+    if (is_own && !appends && !CalledAsEtcd() && arguments_.Given(flag.field) &&
+        arguments_.TextOf(flag.field) != value) {
+      error_.Update(InvalidArgument("--{} is given twice, but takes only one value", flag.name));
+    }
     arguments_.Set(flag.field, appends ? arguments_.TextOf(flag.field) + "," + value : value);
   }
 

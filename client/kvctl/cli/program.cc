@@ -1,6 +1,7 @@
 #include "client/kvctl/cli/program.h"
 
 #include <spawn.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -9,6 +10,7 @@
 #include <csignal>
 #include <cstring>
 
+#include "base/descriptor.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {
@@ -26,6 +28,28 @@ std::vector<char*> Pointers(std::vector<std::string>& strings) {
 bool IsExecutableFile(const std::string& path) {
   struct stat file{};
   return stat(path.c_str(), &file) == 0 && S_ISREG(file.st_mode) && access(path.c_str(), X_OK) == 0;
+}
+
+// Returns a file in memory. Unlike a pipe, it doesn't depend on the program to read all of it.
+absl::StatusOr<Descriptor> InputFile(std::string_view content) {
+  Descriptor file(memfd_create("input", MFD_CLOEXEC));
+  if (file.get() < 0) return absl::ErrnoToStatus(errno, "cannot create the program's input");
+  for (size_t done = 0; done < content.size();) {
+    const std::string_view rest = content.substr(done);
+    const ssize_t count = pwrite(file.get(), rest.data(), rest.size(), static_cast<off_t>(done));
+    if (count < 0) return absl::ErrnoToStatus(errno, "cannot write the program's input");
+    done += static_cast<size_t>(count);
+  }
+  return file;
+}
+
+// Adds kvctl's own variables, except for those that `variables` replace.
+std::vector<std::string> WithInherited(std::vector<std::string> variables) {
+  Variables inherited = ProcessEnvironment();
+  for (const std::string& own : variables) inherited.erase(own.substr(0, own.find('=')));
+  for (const auto& [name, value] : inherited)
+    variables.push_back(fmt::format("{}={}", name, value));
+  return variables;
 }
 
 }  // namespace
@@ -56,8 +80,15 @@ absl::Status CheckProgram(const std::string& name) {
   return CannotRun(name, "not found in $PATH");
 }
 
-ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables) {
-  for (char** entry = environ; *entry != nullptr; ++entry) variables.emplace_back(*entry);
+ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables,
+                         std::optional<std::string_view> input) {
+  variables = WithInherited(std::move(variables));
+  const absl::StatusOr<Descriptor> file =
+      input ? InputFile(*input) : absl::StatusOr<Descriptor>(Descriptor(-1));
+  if (!file.ok()) return {.code = 1, .status = file.status()};
+  posix_spawn_file_actions_t actions;
+  posix_spawn_file_actions_init(&actions);
+  if (input) posix_spawn_file_actions_adddup2(&actions, file->get(), STDIN_FILENO);
   posix_spawnattr_t attributes;
   posix_spawnattr_init(&attributes);
   sigset_t none;
@@ -65,9 +96,10 @@ ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::stri
   posix_spawnattr_setsigmask(&attributes, &none);
   posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
   pid_t child = 0;
-  const int error = posix_spawnp(&child, program[0].c_str(), nullptr, &attributes,
+  const int error = posix_spawnp(&child, program[0].c_str(), &actions, &attributes,
                                  Pointers(program).data(), Pointers(variables).data());
   posix_spawnattr_destroy(&attributes);
+  posix_spawn_file_actions_destroy(&actions);
   if (error != 0) return {.code = 1, .status = CannotRun(program[0], strerror(error))};
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {

@@ -1,6 +1,7 @@
 // Runs a user-supplied program for the watch, lock and edit commands.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -22,7 +23,8 @@ absl::Status CannotRun(const std::string& name, std::string_view why);
 absl::Status CheckProgram(const std::string& name);
 
 // Runs `program` with kvctl's environment plus `variables`, and waits for it to exit. The program
-// does not inherit kvctl's blocked signals.
-ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables);
+// does not inherit kvctl's blocked signals. If `input` is set, it replaces the standard input.
+ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables,
+                         std::optional<std::string_view> input = {});
 
 }  // namespace kv::kvctl

@@ -49,6 +49,14 @@ bool HasCredentials(const Arguments& arguments) {
 // "dest-", in front of flag names.
 absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
+  for (const char* name : {"password", "password-file", "password-command"}) {
+    const Field field = GlobalFlag(name).field;
+    if (!arguments.user.empty() || CalledAsEtcd() || !arguments.OnCommandLine(field) ||
+        arguments.TextOf(field).empty()) {
+      continue;
+    }
+    return InvalidArgument("--{0}{1} is for logging in, so it requires --{0}user", prefix, name);
+  }
   options.token = arguments.auth_jwt_token;
   const std::string& user = arguments.user;
   if (HasCredentials(arguments) || arguments.Given(&Globals::password)) DisableCoreFiles();
@@ -136,6 +144,10 @@ absl::Status AddTls(const Arguments& arguments, const std::string& prefix,
 absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& arguments,
                                                        bool protect_secrets) {
   const std::string& domain = arguments.discovery_srv;
+  if (domain.empty() && !arguments.discovery_srv_name.empty() &&
+      arguments.OnCommandLine(&Globals::discovery_srv_name) && !CalledAsEtcd()) {
+    return InvalidArgument("--discovery-srv-name requires --discovery-srv");
+  }
   if (domain.empty()) return arguments.endpoints;
   absl::StatusOr<std::vector<std::string>> found =
       DiscoverEndpoints(domain, arguments.discovery_srv_name);

@@ -3,12 +3,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <cstdio>
 #include <map>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
+#include "base/text_file.h"
 #include "client/kvctl/cli/parser.h"
-#include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {
@@ -85,24 +87,35 @@ absl::Status SetTarget(std::string_view line, std::string_view target, const std
   return absl::OkStatus();
 }
 
-absl::StatusOr<pb::RequestOp> OperationFrom(const Arguments& arguments) {
-  pb::RequestOp op;
-  if (arguments.path == "put") {
-    const auto put = arguments.As<PutArguments>();
-    ASSIGN_OR_RETURN(*op.mutable_request_put(), PutRequestFrom(put));
-    if (LacksValue(put)) return InvalidArgument("the value is missing");
-  } else if (arguments.path == "get") {
-    ASSIGN_OR_RETURN(*op.mutable_request_range(), RangeRequestFrom(arguments.As<GetArguments>()));
-  } else if (arguments.path == "del") {
-    ASSIGN_OR_RETURN(*op.mutable_request_delete_range(),
-                     DeleteRequestFrom(arguments.As<DeleteArguments>()));
-  } else {
-    return absl::OutOfRangeError("a request must start with put, get or del");
+}  // namespace
+
+absl::StatusOr<std::optional<std::string>> InputLines::Next() {
+  ++number_;
+  std::string line;
+  int c = 0;
+  while ((c = getchar_unlocked()) != EOF && c != '\n') {
+    if (line.size() == kInputBytesMax) {
+      return AtLine(OutOfRange("the line is longer than {} MiB", kInputBytesMax >> 20));
+    }
+    line += static_cast<char>(c);
   }
-  return op;
+  if (std::ferror(stdin) != 0) return absl::ErrnoToStatus(errno, "cannot read standard input");
+  if (c == EOF && (line.empty() || CalledAsEtcd())) return std::nullopt;
+  if (number_ > 1 || CalledAsEtcd()) return std::string(Trim(line));
+  if (const absl::Status text = CheckTextStart(line); !text.ok()) {
+    return OutOfRange("standard input: {}", Message(text));
+  }
+  return std::string(Trim(WithoutByteOrderMark(line)));
 }
 
-}  // namespace
+absl::Status InputLines::AtLine(const absl::Status& status) const {
+  if (status.ok() || CalledAsEtcd()) return status;
+  // Messages quote the line, which can be huge, and end with the reason.
+  constexpr size_t kEndBytes = 300;
+  std::string text = Text(status);
+  if (text.size() > 3 * kEndBytes) text.replace(kEndBytes, text.size() - 2 * kEndBytes, "...");
+  return MakeStatus(status.code(), "line {}: {}", number_, EscapeForTerminal(text));
+}
 
 std::optional<std::string> TakeQuoted(std::string_view& text) {
   if (text.empty()) return std::nullopt;
@@ -146,6 +159,11 @@ absl::StatusOr<std::vector<std::string>> SplitWords(std::string_view line) {
     } else {
       words.emplace_back(TakeWord(line));
     }
+    // A shell would join "a"b into one word, whereas etcdctl makes it two.
+    if (!line.empty() && !absl::ascii_isspace(static_cast<unsigned char>(line[0])) &&
+        !CalledAsEtcd()) {
+      return InvalidArgument("a space is missing between the closing quote and {}", line);
+    }
   }
   return words;
 }
@@ -165,6 +183,9 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
   SkipSpace(rest);
   std::optional<std::string> value = TakeQuoted(rest);
   if (!value) return Malformed(line, "the value is not a quoted string");
+  if (!Trim(rest).empty() && !CalledAsEtcd()) {
+    return Malformed(line, "text follows the value; put each comparison on its own line");
+  }
 
   static const std::map<std::string_view, pb::Compare::CompareResult> operators = {
       {"=", pb::Compare::EQUAL},
@@ -181,17 +202,12 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
   return compare;
 }
 
-absl::StatusOr<pb::RequestOp> ParseOperation(std::string_view line) {
-  static const Command commands = {.name = "txn",
-                                   .children = {{.name = "put", .flags = PutArguments().flags},
-                                                {.name = "get", .flags = GetArguments().flags},
-                                                {.name = "del", .flags = DeleteArguments().flags}}};
-  const auto words = SplitWords(line);
-  const auto arguments = words.ok() ? Parse(commands, {}, *words) : words.status();
-  auto op = arguments.ok() ? OperationFrom(*arguments)
-                           : absl::OutOfRangeError(arguments.status().message());
-  if (op.ok()) return op;
-  return MakeStatus(op.status().code(), "invalid txn request: {}: {}", line, Message(op.status()));
+absl::StatusOr<Arguments> ParseCommandLine(const Command& commands, std::string_view line) {
+  ASSIGN_OR_RETURN(const std::vector<std::string> words, SplitWords(line));
+  ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
+  if (CalledAsEtcd()) return arguments;
+  if (arguments.help) return InvalidArgument("-h and --help work only on the command line");
+  return arguments;
 }
 
 }  // namespace kv::kvctl

@@ -7,6 +7,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/output/tree.h"
 #include "client/kvctl/remote/key_changes.h"
@@ -24,10 +25,10 @@ struct TreeArguments : Arguments {
 };
 
 Outcome ShowTree(const TreeArguments& arguments) {
-  if (arguments.depth < 0) return InvalidArgument("--depth must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
 
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
+  WarnOfPattern(session, kvd::KeyRange::Prefix(prefix));
   pb::RangeRequest request = PrefixRequest(prefix);
   request.set_keys_only(!arguments.sizes);
   request.set_revision(arguments.rev);
@@ -102,14 +103,15 @@ Outcome ShowDiff(const DiffArguments& arguments) {
     return InvalidArgument(
         "diff accepts only a prefix; specify the revisions with --rev and --rev2");
   }
-  if (arguments.rev <= 0 || arguments.rev2 < 0) {
+  if (arguments.rev == 0) {
     return InvalidArgument(
-        "diff requires --rev to be at least 1, and --rev2 must not be negative; use `kvctl history "
-        "KEY` to find a revision");
+        "diff requires --rev to be at least 1; use `kvctl history KEY` to find a revision");
   }
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const bool keys_only = arguments.keys_only;
-  pb::RangeRequest range = PrefixRequest(arguments.rest.empty() ? "" : arguments.rest[0]);
+  const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
+  WarnOfPattern(session, kvd::KeyRange::Prefix(prefix));
+  pb::RangeRequest range = PrefixRequest(prefix);
   range.set_keys_only(keys_only);
   const auto print = [&](const KeyChange& change) {
     const bool exists_in_both = change.before != nullptr && change.after != nullptr;

@@ -390,7 +390,6 @@ class ClusterCheck {
 };
 
 Outcome CheckCluster(const ClusterCheckArguments& arguments) {
-  if (arguments.members < 0) return InvalidArgument("--members must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   return ClusterCheck(arguments, session).Run() ? kOk : kError;
 }

@@ -11,6 +11,7 @@
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"
@@ -228,13 +229,12 @@ absl::StatusOr<std::unique_ptr<client::RpcClient>> ConnectToSecond(const Argumen
 }
 
 Outcome CompareStores(const CompareArguments& arguments) {
-  if (arguments.rev.value_or(0) < 0 || arguments.limit < 0) {
-    return InvalidArgument("--rev and --limit must not be negative");
-  }
   ASSIGN_OR_RETURN(const Session session, Session::OpenAt(arguments, arguments.rest[0]));
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
   ASSIGN_OR_RETURN(const std::unique_ptr<client::RpcClient> second,
                    ConnectToSecond(arguments, session));
+  // An empty range would make any two stores equal.
+  RETURN_IF_ERROR(CheckNotPattern(session, kvd::KeyRange::Prefix(arguments.prefix.value_or(""))));
   Comparison comparison(session.rpc(), second.get(), session.call_options(), arguments);
   RETURN_IF_ERROR(comparison.CompareKeys(arguments.prefix.value_or(""), arguments.rev.value_or(0)));
   if (!arguments.prefix && !arguments.rev) {

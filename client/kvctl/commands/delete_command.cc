@@ -12,6 +12,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/delete_command.h"
 #include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/offline/revert.h"
 #include "client/kvctl/remote/pages.h"
@@ -78,35 +79,12 @@ absl::StatusOr<int64_t> PreviewDeletion(const RangeArguments& arguments, const S
   return pages.total();
 }
 
-// Prompts before a large deletion. Returns whether it prompted; fails if the user declines.
-absl::StatusOr<bool> ConfirmDeletion(const RangeArguments& arguments, const Session& session,
-                                     const pb::DeleteRangeRequest& request) {
-  if (!session.asks() || request.range_end().empty()) return false;
-  const absl::StatusOr<int64_t> keys =
-      PreviewDeletion(arguments, session, request, kConfirmationThreshold);
-  if (absl::IsPermissionDenied(keys.status())) {
-    Print("Cannot count the keys, because you don't have permission to read them.\n");
-  } else {
-    RETURN_IF_ERROR(AsGeneralError(keys.status()));
-    if (*keys <= kConfirmationThreshold) return false;
-  }
-  RETURN_IF_ERROR(session.Confirm(fmt::format(
-      "Delete {} {}", keys.ok() ? CountOfKeys(*keys) : "all keys", DescribeKeyRange(arguments))));
-  return true;
-}
-
-struct DeleteCommandArguments : DeleteArguments {
-  bool dry_run = Bind(&dry_run, "dry-run",
-                      "show what would be deleted, grouped by prefix, without deleting it");
-  bool in_parts = Bind(&in_parts, "in-parts",
-                       "split a large range into several requests, each with its own revision");
-};
-
 Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
   const client::CallOptions call = session.call_options();
+  if (arguments.prefix) WarnOfPattern(session, {request.key(), request.range_end()});
   if (arguments.dry_run) {
     RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
     const absl::StatusOr<int64_t> keys =
@@ -149,18 +127,8 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
   return code;
 }
 
-struct KvctlDeleteArguments : DeleteCommandArguments {
-  std::optional<int64_t> if_mod_revision =
-      Bind(&if_mod_revision, "if-mod-revision", "delete only if the key has this mod revision");
-};
-
 Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
                           const pb::DeleteRangeRequest& request, int64_t mod_revision) {
-  if (mod_revision < 0) return InvalidArgument("--if-mod-revision must not be negative");
-  if (!request.range_end().empty() || arguments.dry_run) {
-    return InvalidArgument(
-        "--if-mod-revision requires a single key and cannot be combined with --dry-run");
-  }
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::DeleteRangeResponse()));
   pb::TxnRequest txn = IfModRevision(request.key(), mod_revision);
@@ -179,14 +147,40 @@ Outcome DeleteIfUnchanged(const KvctlDeleteArguments& arguments,
   return kOk;
 }
 
-// Unlike etcdctl's del, this supports --if-mod-revision. It also requires --range to delete between
-// two keys and --yes to delete all keys, so that a typo cannot delete far too much.
 Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
-  ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
-  if (arguments.if_mod_revision) {
-    return DeleteIfUnchanged(arguments, request, *arguments.if_mod_revision);
+  ASSIGN_OR_RETURN(const pb::DeleteRangeRequest request, GuardedDeleteFrom(arguments));
+  if (!arguments.if_mod_revision) return DeleteKeys(arguments);
+  return DeleteIfUnchanged(arguments, request, *arguments.if_mod_revision);
+}
+
+}  // namespace
+
+absl::StatusOr<bool> ConfirmDeletion(const RangeArguments& arguments, const Session& session,
+                                     const pb::DeleteRangeRequest& request) {
+  if (!session.asks() || request.range_end().empty()) return false;
+  const absl::StatusOr<int64_t> keys =
+      PreviewDeletion(arguments, session, request, kConfirmationThreshold);
+  if (absl::IsPermissionDenied(keys.status())) {
+    Print("Cannot count the keys, because you don't have permission to read them.\n");
+  } else {
+    RETURN_IF_ERROR(AsGeneralError(keys.status()));
+    if (*keys <= kConfirmationThreshold) return false;
   }
-  if (arguments.dry_run) return DeleteKeys(arguments);
+  RETURN_IF_ERROR(session.Confirm(fmt::format(
+      "Delete {} {}", keys.ok() ? CountOfKeys(*keys) : "all keys", DescribeKeyRange(arguments))));
+  return true;
+}
+
+absl::StatusOr<pb::DeleteRangeRequest> GuardedDeleteFrom(const KvctlDeleteArguments& arguments) {
+  ASSIGN_OR_RETURN(pb::DeleteRangeRequest request, DeleteRequestFrom(arguments));
+  if (arguments.if_mod_revision && (!request.range_end().empty() || arguments.dry_run)) {
+    return InvalidArgument(
+        "--if-mod-revision requires a single key and cannot be combined with --dry-run");
+  }
+  if (arguments.range && request.range_end().empty()) {
+    return InvalidArgument("--range requires a range end after the key");
+  }
+  if (arguments.dry_run) return request;
   if (arguments.rest.size() > 1 && !arguments.range) {
     return InvalidArgument("del takes one key; add --range to delete all keys from {} up to {}",
                            GoQuoted(arguments.rest[0]), GoQuoted(arguments.rest[1]));
@@ -194,10 +188,8 @@ Outcome DeleteAsKvctl(const KvctlDeleteArguments& arguments) {
   if (arguments.rest[0].empty() && (arguments.prefix || arguments.from_key) && !arguments.yes) {
     return InvalidArgument("an empty key selects all keys; add --yes to delete them");
   }
-  return DeleteKeys(arguments);
+  return request;
 }
-
-}  // namespace
 
 Command DeleteCommand() {
   return {.name = "del",

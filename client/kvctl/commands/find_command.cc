@@ -11,6 +11,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/remote/pages.h"
 
 namespace kv::kvctl {
@@ -135,8 +136,8 @@ void ExplainNoMatch(const KeyFilter& filter, int64_t keys) {
 
 Outcome FindKeys(const FindArguments& arguments) {
   ASSIGN_OR_RETURN(const KeyFilter filter, FilterFrom(arguments));
-  if (arguments.limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
+  WarnOfPattern(session, kvd::KeyRange::Prefix(filter.prefix));
   const bool json = WantsJson(arguments);
   pb::RangeRequest request = PrefixRequest(filter.prefix);
   request.set_revision(arguments.rev);

@@ -12,6 +12,7 @@
 #include <string>
 #include <utility>
 
+#include "base/wildcard_hint.h"
 #include "client/backend.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
@@ -185,7 +186,6 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
 }
 
 Outcome ShowHistory(const HistoryArguments& arguments) {
-  if (arguments.limit < 0) return InvalidArgument("--limit must not be negative");
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   const std::string& key = arguments.rest[0];
   ASSIGN_OR_RETURN(const pb::RangeResponse now, ReadKeyAt(session, key, 0));
@@ -207,6 +207,7 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
   RETURN_IF_ERROR(status);
   if (!history.printed()) {
     PrintResult(arguments, fmt::format("The key {} has no history.\n", GoQuoted(key)), {});
+    if (const std::string hint = WildcardHint(key); !hint.empty()) Warn(hint);
   }
   return kOk;
 }

@@ -10,6 +10,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/kv_commands.h"
 #include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/output/table.h"
@@ -75,11 +76,6 @@ std::string PairsAsTable(const pb::RangeResponse& response, const Style& style, 
                  {.width = style.width, .dispensable = {"lease", "version"}});
 }
 
-struct GetCommandArguments : GetArguments {
-  bool decode = Bind(&decode, "decode",
-                     "indent JSON, show Kubernetes objects as YAML, dump other bytes in hex");
-};
-
 // Formats the result of a get when the program runs as kvctl rather than as etcdctl.
 std::string GetOutput(const GetCommandArguments& arguments, const pb::RangeResponse& response,
                       Style style, bool single_key) {
@@ -114,29 +110,14 @@ int FailGet(const Session& session, const pb::RangeRequest& request,
 }
 
 Outcome GetKeys(const GetCommandArguments& arguments) {
-  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
+  ASSIGN_OR_RETURN(const pb::RangeRequest request, GetRequestFrom(arguments));
   const std::vector<std::string>& words = arguments.rest;
-  if (!CalledAsEtcd() && words.size() == 2 && !words[1].empty() && words[1] < words[0]) {
-    return InvalidArgument(
-        "two arguments select a range, but {} sorts before {}; to read two keys, run get twice",
-        GoQuoted(words[1]), GoQuoted(words[0]));
-  }
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   Style& style = session.style();
   if (CalledAsEtcd() && request.count_only() && style.format != Format::kFields) {
     return InvalidArgument("--count-only is only for `--write-out=fields`");
   }
-  style.values_only = arguments.print_value_only;
-  if (style.values_only && style.format != Format::kSimple) {
-    return InvalidArgument("print-value-only is only for `--write-out=simple`");
-  }
-  if (arguments.rev < 0 && Interactive()) {
-    Warn("a negative --rev means the latest revision; `kvctl history KEY` shows the older ones");
-  }
-  style.decode = arguments.decode;
-  if (style.decode && (style.format != Format::kSimple || style.hex)) {
-    return InvalidArgument("--decode is only for `--write-out=simple`, without --hex");
-  }
+  RETURN_IF_ERROR(SetGetStyle(arguments, style));
   if (CalledAsEtcd()) RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   const auto answer =
       arguments.stream ? RangeAsStream(session, request) : session.Call(client::kRange, request);
@@ -151,6 +132,7 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   if (single_key && !arguments.count_only && answer.response.kvs().empty()) {
     return FailGet(session, request, answer.response);
   }
+  if (answer.response.count() == 0) WarnOfPattern(session, {request.key(), request.range_end()});
   if (words.size() == 2 && !single_key && Interactive()) {
     Warn(fmt::format("two arguments select the range from {} up to, but not including, {}",
                      GoQuoted(words[0]), GoQuoted(words[1])));
@@ -207,6 +189,29 @@ Outcome CompactHistory(const CompactionArguments& arguments) {
 }
 
 }  // namespace
+
+absl::StatusOr<pb::RangeRequest> GetRequestFrom(const GetArguments& arguments) {
+  ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
+  const std::vector<std::string>& words = arguments.rest;
+  if (!CalledAsEtcd() && words.size() == 2 && !words[1].empty() && words[1] < words[0]) {
+    return InvalidArgument(
+        "two arguments select a range, but {} sorts before {}; to read two keys, run get twice",
+        GoQuoted(words[1]), GoQuoted(words[0]));
+  }
+  return request;
+}
+
+absl::Status SetGetStyle(const GetCommandArguments& arguments, Style& style) {
+  style.values_only = arguments.print_value_only;
+  if (style.values_only && style.format != Format::kSimple) {
+    return InvalidArgument("print-value-only is only for `--write-out=simple`");
+  }
+  style.decode = arguments.decode;
+  if (style.decode && (style.format != Format::kSimple || style.hex)) {
+    return InvalidArgument("--decode is only for `--write-out=simple`, without --hex");
+  }
+  return absl::OkStatus();
+}
 
 std::vector<Command> KvCommands() {
   return {

@@ -120,6 +120,47 @@ int ReleaseAfterProgram(const kvd::Client& store, const kvd::Lock& lock, const P
   return end.code;
 }
 
+// The keys that are in a lock's queue.
+struct LockQueue {
+  std::string text;           // Describes what is in the way. Empty if the lock is free.
+  bool has_stranger = false;  // Whether a key is not that of a holder or waiter.
+};
+
+absl::StatusOr<LockQueue> ReadLockQueue(const kvd::Client& store, const std::string& name) {
+  constexpr int64_t kKeysToInspect = 8;
+  pb::RangeRequest request = client::LockHolderRequest(name);
+  request.set_limit(kKeysToInspect);
+  ASSIGN_OR_RETURN(const auto found, client::Backend::Of(store).Call(client::kRange, request));
+  for (const mvccpb::KeyValue& pair : found.kvs()) {
+    if (pair.key() == fmt::format("{}/{:x}", name, pair.lease()) && pair.lease() != 0) continue;
+    return LockQueue{
+        fmt::format("the key {} is in the way{}. Every key under {} counts as a holder of the "
+                    "lock, so choose a name that has no other keys under it",
+                    GoQuoted(pair.key()), pair.lease() == 0 ? ", and it never expires" : "",
+                    GoQuoted(name + '/')),
+        true};
+  }
+  if (found.kvs().empty()) return LockQueue();
+  return LockQueue{fmt::format("it is held by {}", GoQuoted(found.kvs(0).key()))};
+}
+
+// Acquires the lock. kvctl also says why it has to wait, or why it has given up.
+absl::StatusOr<kvd::Lock> AcquireAndExplain(const kvd::Client& store, const std::string& name,
+                                            const kvd::LockOptions& options) {
+  if (!CalledAsEtcd() && options.wait > absl::ZeroDuration()) {
+    ASSIGN_OR_RETURN(const LockQueue queue, ReadLockQueue(store, name));
+    // Waiting for another holder is normal, so only a person is told about it.
+    if (queue.has_stranger || (!queue.text.empty() && isatty(STDERR_FILENO) != 0)) {
+      Warn(fmt::format("waiting for the lock {}: {}", GoQuoted(name), queue.text));
+    }
+  }
+  absl::StatusOr<kvd::Lock> lock = kvd::Lock::Acquire(store, name, options);
+  if (!absl::IsAlreadyExists(lock.status())) return lock;
+  const std::string why = ReadLockQueue(store, name).value_or(LockQueue()).text;
+  return AlreadyExists("cannot acquire the lock {} within {}: {}", GoQuoted(name),
+                       GoDuration(options.wait), why.empty() ? "another client held it" : why);
+}
+
 struct LockedProgram {
   std::vector<std::string> words = {};  // Empty if there is no program.
   bool keep_running = false;            // Whether it may continue without the lock.
@@ -141,9 +182,10 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
                      Supervisor::Create(program.words, [stop]() mutable { stop.request_stop(); }));
   }
   const kvd::Client store = client::Backend{session.Connect(), session.call_options()}.ToClient();
-  const auto lock = kvd::Lock::Acquire(store, arguments.rest[0], options);
+  const auto lock = AcquireAndExplain(store, arguments.rest[0], options);
   if (options.stop.stop_requested()) return Fail(kError, "context canceled");
   if (absl::IsAborted(lock.status())) return Fail(kError, lost_lock_message);
+  if (absl::IsAlreadyExists(lock.status())) return Fail(kConflict, Text(lock.status()));
   if (!lock.ok()) return ExitCodeOf(lock.status());
   const auto own = ReadOwnKey(store, *lock);
   if (!own.ok()) return ExitCodeOf(own.status());
@@ -231,15 +273,26 @@ struct LockArguments : Arguments {
       Bind(&holder, "holder", "show the current holder and the number of waiters, then exit");
   bool keep_running =
       Bind(&keep_running, "keep-running", "let the program continue if the lock is lost");
+  absl::Duration timeout =
+      Bind(&timeout, "timeout", "give up after waiting this long (0: don't wait; default: never)");
 };
 
 Outcome HoldLock(const LockArguments& arguments) {
   if (arguments.rest.empty()) {
     return InvalidArgument("lock takes a lock name argument and an optional command to execute");
   }
+  const bool has_timeout = arguments.Given("timeout");
+  if (arguments.holder && (has_timeout || arguments.Given("ttl"))) {
+    return InvalidArgument("--holder cannot be combined with --timeout or --ttl");
+  }
+  if (arguments.keep_running && arguments.rest.size() == 1) {
+    return InvalidArgument("--keep-running requires a program");
+  }
   if (arguments.holder) return ShowHolder(arguments);
+  const absl::Duration wait = has_timeout ? arguments.timeout : absl::InfiniteDuration();
   if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
-  return AcquireAndHold(arguments, {.ttl = absl::Seconds(arguments.ttl)}, "session expired",
+  return AcquireAndHold(arguments, {.ttl = absl::Seconds(arguments.ttl), .wait = wait},
+                        "session expired",
                         {.words = {arguments.rest.begin() + 1, arguments.rest.end()},
                          .keep_running = arguments.keep_running});
 }
@@ -282,7 +335,9 @@ std::vector<Command> LockCommands() {
       {.name = "lock",
        .summary = "Acquire a lock, or show who holds it",
        .arguments = "<name> [program arguments...]",
-       .text = "Waits for the lock, prints its key and holds it until SIGINT or SIGTERM.\n\n"
+       .text = "Waits for the lock, prints its key and holds it until SIGINT or SIGTERM. If\n"
+               "--timeout expires first, the exit code is 9. Every key under <name>/ counts as a\n"
+               "holder, so keep other keys out of that prefix.\n\n"
                "If you specify a program, kvctl runs it while holding the lock, with\n"
                "ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and exits with the program's\n"
                "exit code. kvctl forwards signals to the program, and holds the lock until the\n"
@@ -293,6 +348,7 @@ std::vector<Command> LockCommands() {
                "Examples:\n"
                "  kvctl lock deploy\n"
                "  kvctl lock deploy --holder\n"
+               "  kvctl lock deploy --timeout 0 -- echo acquired\n"
                "  kvctl lock deploy -- sh -c 'echo holding $ETCD_LOCK_KEY'",
        .run = HoldLock},
       {.name = "elect",

@@ -1,8 +1,8 @@
 // The command `kvctl put`.
 #include <unistd.h>
 
-#include <iostream>
-#include <iterator>
+#include <cerrno>
+#include <cstdio>
 #include <optional>
 #include <string>
 #include <utility>
@@ -10,7 +10,9 @@
 #include "absl/strings/match.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
+#include "client/kvctl/cli/txn_syntax.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/put_command.h"
 #include "client/kvctl/commands/single_key.h"
 #include "proto/etcd/errors.h"
 #include "proto/kvd/v1/kv.pb.h"
@@ -20,13 +22,6 @@ namespace {
 
 constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kNativePutWithTtl{
     "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
-
-// The options of a put that etcd's PutRequest can't express.
-struct PutExtras {
-  std::optional<int64_t> ttl_seconds = {};
-  bool keep_ttl = false;
-  std::optional<int64_t> if_mod_revision = {};
-};
 
 // Tries to send a put with a TTL through kvd's own API, which needs only one request.
 // Returns the exit code, or nullopt if nothing was written and the caller should use the etcd API.
@@ -116,7 +111,14 @@ absl::StatusOr<std::string> ValueFromStdin() {
   // Don't block on standard input if the user has simply forgotten the value.
   std::string value;
   if (CalledAsEtcd() || isatty(STDIN_FILENO) == 0) {
-    value.assign(std::istreambuf_iterator<char>(std::cin), std::istreambuf_iterator<char>());
+    for (int c = 0; (c = getchar_unlocked()) != EOF;) {
+      if (value.size() == kInputBytesMax && !CalledAsEtcd()) {
+        return OutOfRange("the value on standard input is larger than {} MiB",
+                          kInputBytesMax >> 20);
+      }
+      value += static_cast<char>(c);
+    }
+    if (std::ferror(stdin) != 0) return absl::ErrnoToStatus(errno, "cannot read standard input");
   }
   if (!value.empty()) return value;
   if (CalledAsEtcd()) {
@@ -128,21 +130,7 @@ absl::StatusOr<std::string> ValueFromStdin() {
 
 Outcome RunPut(const PutArguments& arguments, const PutExtras& extras) {
   ASSIGN_OR_RETURN(pb::PutRequest put, PutRequestFrom(arguments));
-  const bool names_lease = put.lease() != 0 || put.ignore_lease();
-  if (extras.ttl_seconds && *extras.ttl_seconds < 1) {
-    return InvalidArgument("--ttl must be at least 1 second");
-  }
-  if (extras.ttl_seconds && names_lease) {
-    return InvalidArgument(
-        "--ttl grants a new lease, so it cannot be combined with --lease or --ignore-lease");
-  }
-  if (extras.keep_ttl && (names_lease || extras.ttl_seconds)) {
-    return InvalidArgument("--keep-ttl cannot be combined with --ttl, --lease or --ignore-lease");
-  }
-  if (extras.keep_ttl && extras.if_mod_revision == 0) {
-    return InvalidArgument("--keep-ttl needs an existing key; to create one, use --ttl instead");
-  }
-  if (extras.keep_ttl) put.set_ignore_lease(true);
+  RETURN_IF_ERROR(ApplyPutExtras(extras, put));
   if (LacksValue(arguments)) {
     ASSIGN_OR_RETURN(*put.mutable_value(), ValueFromStdin());
   }
@@ -162,22 +150,15 @@ Outcome PutAsEtcdctl(const EtcdctlPutArguments& arguments) {
   return RunPut(arguments, {.ttl_seconds = arguments.ttl});
 }
 
-struct PutCommandArguments : PutArguments {
-  std::optional<std::string> ttl =
-      Bind(&ttl, "ttl", "delete the key after this time, such as 30s, 5m or 7d (default unit: s)");
-  bool keep_ttl =
-      Bind(&keep_ttl, "keep-ttl", "keep the key's expiry; fail if the key doesn't exist");
-  bool if_absent = Bind(&if_absent, "if-absent", "write only if the key doesn't exist");
-  std::optional<int64_t> if_mod_revision =
-      Bind(&if_mod_revision, "if-mod-revision",
-           "write only if the key has this mod revision (0: absent)");
-};
-
 Outcome PutKey(const PutCommandArguments& arguments) {
+  ASSIGN_OR_RETURN(const PutExtras extras, PutExtrasFrom(arguments));
+  return RunPut(arguments, extras);
+}
+
+}  // namespace
+
+absl::StatusOr<PutExtras> PutExtrasFrom(const PutCommandArguments& arguments) {
   PutExtras extras{.keep_ttl = arguments.keep_ttl, .if_mod_revision = arguments.if_mod_revision};
-  if (extras.if_mod_revision.value_or(0) < 0) {
-    return InvalidArgument("--if-mod-revision must not be negative");
-  }
   if (arguments.if_absent) {
     if (extras.if_mod_revision) {
       return InvalidArgument("--if-absent cannot be combined with --if-mod-revision");
@@ -187,10 +168,27 @@ Outcome PutKey(const PutCommandArguments& arguments) {
   if (arguments.ttl) {
     ASSIGN_OR_RETURN(extras.ttl_seconds, ParseTtlSeconds(*arguments.ttl));
   }
-  return RunPut(arguments, extras);
+  return extras;
 }
 
-}  // namespace
+absl::Status ApplyPutExtras(const PutExtras& extras, pb::PutRequest& put) {
+  const bool names_lease = put.lease() != 0 || put.ignore_lease();
+  if (extras.ttl_seconds && *extras.ttl_seconds < 1) {
+    return InvalidArgument("--ttl must be at least 1 second");
+  }
+  if (extras.ttl_seconds && names_lease) {
+    return InvalidArgument(
+        "--ttl grants a new lease, so it cannot be combined with --lease or --ignore-lease");
+  }
+  if (extras.keep_ttl && (names_lease || extras.ttl_seconds)) {
+    return InvalidArgument("--keep-ttl cannot be combined with --ttl, --lease or --ignore-lease");
+  }
+  if (extras.keep_ttl && extras.if_mod_revision == 0) {
+    return InvalidArgument("--keep-ttl needs an existing key; to create one, use --ttl instead");
+  }
+  if (extras.keep_ttl) put.set_ignore_lease(true);
+  return absl::OkStatus();
+}
 
 Command PutCommand() {
   Command put{

@@ -7,6 +7,7 @@
 #include "client/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "proto/quota_share.h"
 
 namespace kv::kvctl {
@@ -50,6 +51,7 @@ absl::StatusOr<kvd::v1::Quota> QuotaFrom(const QuotaArguments& arguments) {
 Outcome SetQuota(const QuotaArguments& arguments) {
   ASSIGN_OR_RETURN(const kvd::v1::Quota quota, QuotaFrom(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
+  RETURN_IF_ERROR(CheckNotPattern(session, kvd::KeyRange::Prefix(quota.prefix())));
   const auto answer = session.Call(client::kQuotaSet, quota);
   if (!answer.ok()) return FailQuotaCall(answer);
   PrintResult(arguments, fmt::format("Quota for {} set\n", PrintableName(quota.prefix())),

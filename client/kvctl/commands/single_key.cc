@@ -2,22 +2,44 @@
 
 #include <fmt/format.h>
 
+#include "base/wildcard_hint.h"
 #include "client/kvctl/cli/requests.h"
 
 namespace kv::kvctl {
+namespace {
 
-std::string PrefixHint(const Session& session, const std::string& key) {
-  if (key.ends_with('*')) return "`*` is not a wildcard here; remove it and add --prefix";
-  pb::RangeRequest request = PrefixRequest(key);
+// A hint is optional, so an error, such as a missing permission, counts as no keys.
+int64_t CountForHint(const Session& session, const kvd::KeyRange& keys) {
+  pb::RangeRequest request = client::RequestFor(keys);
   request.set_count_only(true);
   request.set_serializable(true);
   client::CallOptions call = session.call_options();
   call.diagnose = false;
-  // The hint is optional, so ignore errors, such as a missing permission to read the whole prefix.
   const auto answer = session.rpc()->CallAndWait(client::kRange, request, call);
-  if (!answer.ok() || answer.response.count() == 0) return "";
-  return fmt::format("Add --prefix to select the {} with that prefix",
-                     CountOfKeys(answer.response.count()));
+  return answer.ok() ? answer.response.count() : 0;
+}
+
+}  // namespace
+
+absl::Status CheckNotPattern(const Session& session, const kvd::KeyRange& keys) {
+  const bool single = keys.end.empty();
+  if (CalledAsEtcd() || WildcardHint(keys.begin).empty()) return absl::OkStatus();
+  if (!single && keys.end != EndOfPrefix(keys.begin)) return absl::OkStatus();
+  if (CountForHint(session, keys) > 0) return absl::OkStatus();
+  const std::string key = GoQuoted(keys.begin);
+  if (single) return InvalidArgument("key {} not found. {}", key, PrefixHint(session, keys.begin));
+  return InvalidArgument("no key begins with {}. {}", key, WildcardHint(keys.begin));
+}
+
+void WarnOfPattern(const Session& session, const kvd::KeyRange& keys) {
+  if (const absl::Status status = CheckNotPattern(session, keys); !status.ok()) Warn(Text(status));
+}
+
+std::string PrefixHint(const Session& session, const std::string& key) {
+  if (const std::string hint = WildcardHint(key); !hint.empty()) return hint + " and add --prefix";
+  const int64_t keys = CountForHint(session, kvd::KeyRange::Prefix(key));
+  if (keys == 0) return "";
+  return fmt::format("Add --prefix to select the {} with that prefix", CountOfKeys(keys));
 }
 
 int FailKeyNotFound(const Session& session, const std::string& key) {

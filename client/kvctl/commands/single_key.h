@@ -1,4 +1,4 @@
-// Conditional writes and "not found" errors, for the commands that work on a single key.
+// Conditional writes of a single key, and hints for keys and prefixes that match nothing.
 #pragma once
 
 #include <cstdint>
@@ -8,7 +8,13 @@
 
 namespace kv::kvctl {
 
-// Returns a hint to use --prefix if `key` ends in `*` or is a prefix of other keys. Otherwise,
+// Fails with a hint if `keys` looks like a glob pattern and selects nothing. A `*` is legal in a
+// key, so this asks the cluster. It never fails when run as etcdctl.
+absl::Status CheckNotPattern(const Session& session, const kvd::KeyRange& keys);
+// Like CheckNotPattern, but only warns. It is for commands that may find nothing.
+void WarnOfPattern(const Session& session, const kvd::KeyRange& keys);
+
+// Returns a hint to use --prefix if `key` contains `*` or is a prefix of other keys. Otherwise,
 // returns an empty string.
 std::string PrefixHint(const Session& session, const std::string& key);
 // Prints that `key` doesn't exist, and returns kKeyNotFound.

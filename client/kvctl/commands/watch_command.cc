@@ -1,19 +1,20 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
+#include <unistd.h>
 
 #include <cstdio>
 #include <cstdlib>
-#include <iostream>
 #include <list>
 #include <mutex>
 #include <thread>
 
-#include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/txn_syntax.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
+#include "client/kvctl/commands/watch_reload.h"
 #include "client/watcher.h"
 
 namespace kv::kvctl {
@@ -23,6 +24,10 @@ namespace {
 struct WatchOptions {
   pb::WatchCreateRequest request;
   std::vector<std::string> program;  // Empty if there is no program.
+  // Replaces the program's standard input, if set.
+  std::optional<std::string_view> input;
+
+  kvd::KeyRange keys() const { return {request.key(), request.range_end()}; }
 };
 
 absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
@@ -54,6 +59,8 @@ absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
     if (!range_end.empty()) rest.push_back(range_end);
   }
   ASSIGN_OR_RETURN(options.request, WatchRequestFrom(arguments));
+  if (!options.program.empty() && !CalledAsEtcd())
+    RETURN_IF_ERROR(CheckProgram(options.program[0]));
   return options;
 }
 
@@ -87,9 +94,14 @@ bool PrintResponse(const pb::WatchResponse& update, const WatchOptions& options,
   FlushOutput().IgnoreError();  // A script may wait for this output.
   if (options.program.empty()) return true;
   for (const mvccpb::Event& event : update.events()) {
-    const absl::Status ran = RunProgram(options.program, VariablesOf(event, revision)).status;
+    // etcdctl passes the revision of the response, which can be later than that of the event.
+    const int64_t shown = CalledAsEtcd() ? revision : event.kv().mod_revision();
+    const absl::Status ran =
+        RunProgram(options.program, VariablesOf(event, shown), options.input).status;
     if (ran.ok()) continue;
     PrintLine(fmt::format("command [{}] error ({})", fmt::join(options.program, " "), Text(ran)));
+    if (!CalledAsEtcd())
+      PrintLine("To keep watching after a failure, or for large values, use --reload.");
     return false;
   }
   return true;
@@ -122,35 +134,77 @@ struct RunningWatch {
   std::jthread thread;  // Declared last, so that it is joined first.
 };
 
-Outcome WatchLines(const Session& session) {
+// Starts a watch, or requests progress from the running ones.
+absl::Status RunWatchLine(const Session& session, const std::string& line,
+                          std::list<RunningWatch>& watches) {
   static const Command commands = {
-      .name = "",
+      .name = "watch -i",
       .children = {{.name = "watch", .flags = WatchArguments().flags}, {.name = "progress"}}};
-  std::list<RunningWatch> watches;
-  std::string line;
-  while (std::getline(std::cin, line) && !std::cin.eof()) {
-    ASSIGN_OR_RETURN(std::vector<std::string> words, SplitWords(line));
-    if (words.empty() || (words[0] != "watch" && words[0] != "progress")) {
-      PrintLine(fmt::format("Invalid command: {} (watch and progress supported)", line));
-      continue;
-    }
-    if (words[0] == "progress") {
-      for (RunningWatch& each : watches) each.watcher.RequestProgress();
-      continue;
-    }
-    ASSIGN_OR_RETURN(const Arguments arguments, Parse(commands, {}, words));
-    ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(arguments.As<WatchArguments>()));
-    watches.emplace_back(session, std::move(options));
+  ASSIGN_OR_RETURN(const std::vector<std::string> words, SplitWords(line));
+  if (words.empty() && !CalledAsEtcd()) return absl::OkStatus();
+  if (words.empty() || (words[0] != "watch" && words[0] != "progress")) {
+    const std::string text =
+        fmt::format("Invalid command: {} (watch and progress supported)", line);
+    if (!CalledAsEtcd()) return OutOfRange(text);
+    PrintLine(text);
+    return absl::OkStatus();
   }
-  return Fail(kInvalidInput, "error reading watch request line: EOF");
+  if (words[0] == "progress") {
+    if (words.size() > 1 && !CalledAsEtcd())
+      return InvalidArgument("progress expects no arguments");
+    for (RunningWatch& each : watches) each.watcher.RequestProgress();
+    return absl::OkStatus();
+  }
+  ASSIGN_OR_RETURN(const Arguments arguments, ParseCommandLine(commands, line));
+  ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(arguments.As<WatchArguments>()));
+  RETURN_IF_ERROR(CheckNotPattern(session, options.keys()));
+  if (!CalledAsEtcd()) options.input = "";  // The program must not consume the next lines.
+  watches.emplace_back(session, std::move(options));
+  return absl::OkStatus();
+}
+
+Outcome WatchLines(const Session& session) {
+  const bool is_typed = !CalledAsEtcd() && isatty(STDIN_FILENO) != 0;
+  std::list<RunningWatch> watches;
+  InputLines lines;
+  for (;;) {
+    ASSIGN_OR_RETURN(const std::optional<std::string> line, lines.Next());
+    if (!line) break;
+    const absl::Status status = RunWatchLine(session, *line, watches);
+    if (status.ok()) continue;
+    if (!is_typed) return lines.AtLine(status);
+    Fail(status);  // A person can type the line again.
+  }
+  if (CalledAsEtcd() || is_typed || watches.empty()) {
+    return Fail(kInvalidInput, "error reading watch request line: EOF");
+  }
+  for (RunningWatch& each : watches) each.thread.join();
+  return Fail(kNotHealthy, "watch is canceled by the server");
 }
 
 struct WatchCommandArguments : WatchArguments {
   bool interactive =
       Bind(&interactive, "interactive", "read watch commands from standard input", "", 'i');
+  bool reload = Bind(&reload, "reload",
+                     "run the program with the current contents, and again after each revision");
 };
 
+absl::Status CheckWatchMode(const WatchCommandArguments& arguments) {
+  const bool has_event_flags = arguments.rev != 0 || arguments.prev_kv || arguments.progress_notify;
+  if (arguments.reload && (has_event_flags || arguments.interactive || !arguments.separator)) {
+    return InvalidArgument(
+        "--reload requires a program after `--`, and cannot be combined with --rev, --prev-kv, "
+        "--progress-notify or -i");
+  }
+  const bool has_keys = !arguments.rest.empty() || arguments.prefix || arguments.from_key;
+  if (arguments.interactive && (has_keys || has_event_flags) && !CalledAsEtcd()) {
+    return InvalidArgument("with -i, put the key, the flags and the program on each `watch` line");
+  }
+  return absl::OkStatus();
+}
+
 Outcome RunWatch(const WatchCommandArguments& arguments) {
+  RETURN_IF_ERROR(CheckWatchMode(arguments));
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::WatchResponse()));
   const bool reads_stdin = arguments.interactive;
@@ -161,6 +215,8 @@ Outcome RunWatch(const WatchCommandArguments& arguments) {
   auto found = session.Call(client::kStatus, pb::StatusRequest());
   if (!found.ok()) return Fail(found);
   if (reads_stdin) return WatchLines(session);
+  RETURN_IF_ERROR(CheckNotPattern(session, options.keys()));
+  if (arguments.reload) return ReloadOnChanges(session, options.keys(), options.program);
   client::Watcher watcher(session.rpc(), options.request);
   if (!PrintEvents(watcher, options, session)) return kError;
   return Fail(kNotHealthy, "watch is canceled by the server");
@@ -178,12 +234,18 @@ Command WatchCommand() {
               "warning and keeps retrying.\n\n"
               "If you specify a program, kvctl runs it for each event, with\n"
               "ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE\n"
-              "in its environment. With -i, it reads `watch ...` and `progress` commands from\n"
-              "standard input. You can set KVCTL_WATCH_KEY and KVCTL_WATCH_RANGE_END instead of\n"
-              "passing the arguments.\n\n"
+              "in its environment, and exits if the program fails.\n\n"
+              "With --reload, kvctl instead runs the program at the start and once per\n"
+              "revision, with the output of `kvctl get` on its standard input and with\n"
+              "ETCD_WATCH_REVISION and ETCD_WATCH_COUNT (the number of keys) in its\n"
+              "environment. It keeps watching after a failure or a compaction.\n\n"
+              "With -i, kvctl reads `watch ...` and `progress` commands from standard input.\n"
+              "You can set KVCTL_WATCH_KEY and KVCTL_WATCH_RANGE_END instead of passing the\n"
+              "arguments.\n\n"
               "Examples:\n"
               "  kvctl watch greeting\n"
               "  kvctl watch /debian/ --prefix --rev 1000 -w json\n"
+              "  kvctl watch config --reload -- sh -c 'cat >app.conf'\n"
               "  kvctl watch config -- sh -c 'echo changed at $ETCD_WATCH_REVISION'",
           .run = RunWatch,
           .variables = {"WATCH_KEY", "WATCH_RANGE_END"}};

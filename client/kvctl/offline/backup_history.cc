@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/wildcard_hint.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/replay_job.h"
@@ -53,6 +54,9 @@ class BackupHistory {
     fmt::print(stderr, "Listed {} change{}. The backup begins after {} and ends at {}.\n", changes_,
                changes_ == 1 ? "" : "s", PointText(chains.front().begin),
                PointText(chains.back().end));
+    if (const std::string hint = WildcardHint(arguments_.prefix); changes_ == 0 && !hint.empty()) {
+      Warn(hint);
+    }
     return complete_ ? kOk : Fail(kError, "the list is incomplete; see the warnings above");
   }
 

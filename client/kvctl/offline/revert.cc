@@ -19,6 +19,7 @@
 #include "client/backend.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/offline/replay_job.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"
@@ -480,6 +481,7 @@ Outcome RevertKeys(const RevertArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest range, KeysFrom(arguments));
   range.set_revision(arguments.rev.value_or(0));
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
+  WarnOfPattern(session, {range.key(), range.range_end()});
   Revert revert(arguments, session, std::move(range));
   return from_backup ? revert.RunFromBackup() : revert.Run();
 }

@@ -152,3 +152,28 @@ def test_an_abandoned_attempt_does_not_undo_a_later_one(cluster, method):
             first.do("KV/DeleteRange", key="door/1")
             assert not isinstance(later.read_answer(), str)
     assert keys(cluster, "door/") == ["door/2"]
+
+
+def test_a_lock_says_what_is_in_its_way_and_can_give_up(new_cluster):
+    cluster = new_cluster(1).start()
+
+    def attempt(name, timeout):
+        done = cluster.kvctl("lock", name, f"--timeout={timeout}", "--", "echo", "ran", check=False)
+        return done.returncode, done.stdout, done.stderr
+
+    assert attempt("door", "0") == (0, "ran\n", "")
+    with Holder(cluster, "lock", "door") as holder:
+        key = holder.line().strip()
+        for timeout in "0", "100ms":
+            code, output, error = attempt("door", timeout)
+            assert (code, output) == (9, "") and f'held by "{key}"' in error
+        assert keys(cluster, "door/") == [key]
+
+    cluster.kvctl("put", "/app/color", "blue")
+    code, _, error = attempt("/app", "0")
+    assert code == 9 and '"/app/color" is in the way' in error
+    command = [BIN / "kvctl", f"--endpoints={cluster.endpoints}", "lock", "/app", "--", "echo", "acquired"]
+    with Terminal(command) as waiting:
+        waiting.expect('"/app/color" is in the way')
+        cluster.kvctl("del", "/app/color")
+        assert waiting.finish().code == 0 and "acquired" in waiting.text

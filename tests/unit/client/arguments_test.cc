@@ -83,7 +83,7 @@ TEST_CASE("an empty value does not swallow the next flag") {
 TEST_CASE("flags may stand anywhere and in any spelling") {
   for (const std::vector<std::string>& words :
        {std::vector<std::string>{"-w", "json", "get", "a", "--limit", "3", "--prefix"},
-        {"-yw", "json", "get", "a", "--limit=1", "--limit=3", "--prefix"},
+        {"-yw", "json", "get", "a", "--limit=3", "--limit=3", "--prefix"},
         {"get", "-wjson", "--limit=3", "a", "--prefix=true"},
         {"get", "a", "--prefix", "-w=json", "--limit=3"},
         {"--write-out=json", "get", "--prefix", "--limit", "3", "a"}}) {

@@ -2,6 +2,8 @@
 
 #include <catch2/catch_test_macros.hpp>
 
+#include "client/kvctl/commands/txn_requests.h"
+
 namespace kv::kvctl {
 namespace {
 
@@ -48,12 +50,12 @@ TEST_CASE("the error of a malformed compare contains the line and the reason") {
 TEST_CASE("operations accept the flags of their commands") {
   auto put = ParseOperation("put key \"a b\" --prev-kv --lease=1f");
   REQUIRE(put.ok());
-  CHECK(put->request_put().value() == "a b");
-  CHECK(put->request_put().prev_kv());
-  CHECK(put->request_put().lease() == 31);
-  CHECK(ParseOperation("get a --prefix --limit 2")->request_range().range_end() == "b");
-  CHECK(ParseOperation("del a b")->request_delete_range().range_end() == "b");
-  CHECK(ParseOperation("del a b --range")->request_delete_range().key() == "a");
+  CHECK(put->request.request_put().value() == "a b");
+  CHECK(put->request.request_put().prev_kv());
+  CHECK(put->request.request_put().lease() == 31);
+  CHECK(ParseOperation("get a --prefix --limit 2")->request.request_range().range_end() == "b");
+  CHECK(ParseOperation("del a b").status().code() == absl::StatusCode::kInvalidArgument);
+  CHECK(ParseOperation("del a b --range")->request.request_delete_range().key() == "a");
 }
 
 TEST_CASE("a malformed operation and one with wrong arguments have different errors") {

@@ -4,6 +4,7 @@
 #include <zstd.h>
 
 #include <algorithm>
+#include <array>
 #include <ranges>
 #include <type_traits>
 #include <utility>
@@ -37,6 +38,27 @@ bool AgreeWithName(std::string_view entries, const Segment& segment) {
   return entries.empty() && at == segment.to;
 }
 
+// Whether a cluster's folder is known to contain nothing but the format's subfolders, all empty.
+// A versioned MinIO or SeaweedFS bucket keeps listing those after their objects were deleted.
+bool IsEmptyBackup(ObjectStore& store, const std::string& folder) {
+  constexpr std::array<std::string_view, 4> kSubfolders = {kBasesFolder, kFilesFolder, kLogFolder,
+                                                           kVerifiedFolder};
+  std::vector<std::string> subfolders;
+  bool empty = true;
+  const absl::Status listed = store.List(folder, "", [&](std::string_view name, uint64_t) {
+    subfolders.push_back(folder + std::string(name));
+    empty = std::ranges::count(kSubfolders, name) > 0;
+    return empty;
+  });
+  const auto stop_at_first = [&empty](std::string_view, uint64_t) {
+    empty = false;
+    return false;
+  };
+  return listed.ok() && empty && std::ranges::all_of(subfolders, [&](const std::string& one) {
+           return store.List(one, "", stop_at_first).ok() && empty;
+         });
+}
+
 // Whether the backup has no readable `head`, and its newest bases and segments are all corrupt.
 bool IsForged(const Repository& repository) {
   const auto are_corrupt = [&repository](const auto& listed) {
@@ -67,13 +89,17 @@ void DropForgedClusters(ObjectStore& store, const Keyring& keys, const Repositor
   ids = std::move(kept);
 }
 
-absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store) {
+absl::StatusOr<std::vector<uint64_t>> ListClusters(
+    ObjectStore& store, const std::function<bool(uint64_t)>& skip_check) {
   std::vector<uint64_t> ids;
   RETURN_IF_ERROR(store.List("", "", [&ids](std::string_view name, uint64_t) {
     const std::optional<uint64_t> id = ParseNumber<uint64_t>(name.substr(0, name.size() - 1), 16);
     if (id && FolderOf(*id) == name) ids.push_back(*id);
     return true;
   }));
+  std::erase_if(ids, [&](uint64_t id) {
+    return !(skip_check && skip_check(id)) && IsEmptyBackup(store, FolderOf(id));
+  });
   if (!ids.empty()) return ids;
   return NotFound("no backup found under {}; use the cluster's --backup-url", store.UrlOf(""));
 }

@@ -21,7 +21,11 @@ namespace kv::backup {
 
 // Lists the IDs of the backups in the store. If a cluster's history has forked, each branch has its
 // own ID and is called a timeline (base/timeline_id.h).
-absl::StatusOr<std::vector<uint64_t>> ListClusters(ObjectStore& store);
+//
+// A folder without objects is no backup. That check costs requests, so it is skipped for the IDs
+// for which `skip_check` returns true.
+absl::StatusOr<std::vector<uint64_t>> ListClusters(
+    ObjectStore& store, const std::function<bool(uint64_t)>& skip_check = {});
 std::string DescribeFork(const std::vector<uint64_t>& timelines);
 
 class Repository {

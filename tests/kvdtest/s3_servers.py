@@ -175,7 +175,7 @@ class Request(http.server.BaseHTTPRequestHandler):
         objects, prefix = self.server.objects, self.query["prefix"]
         names = {
             prefix + re.match("[^/]*/?", key[len(prefix) :])[0]
-            for key in objects
+            for key in [*objects, *self.server.empty_folders]
             if key.startswith(prefix) and key > self.query.get("start-after", "")
         }
         names = sorted(name for name in names if "+/=" + name > self.query.get("continuation-token", ""))
@@ -218,6 +218,7 @@ class FakeS3(http.server.ThreadingHTTPServer):
         self.root = ""  # The path of the endpoint.
         self.lock = threading.Lock()
         self.objects, self.uploads, self.requests = {}, {}, []
+        self.empty_folders = set()  # A versioned bucket keeps listing the folders of deleted objects.
         self.accounts = {KEY_ID: None}  # The session token of each key id.
         self.role, self.role_seconds, self.web_token = "arn:aws:iam::1:role/kvd", 3600, f"web+{PRIVATE}"
         self.fault = lambda request: None  # May return the arguments of a Refusal.
@@ -282,27 +283,33 @@ class Seaweed:
             self.kill()
 
     def put(self, path, body=""):
-        return (
-            subprocess.run(
-                [
-                    "curl",
-                    "-fsm10",
-                    "--noproxy",
-                    "*",
-                    "-XPUT",
-                    "--aws-sigv4",
-                    f"aws:amz:{REGION}:s3",
-                    f"-u{KEY_ID}:{SECRET}",
-                    f"-Hx-amz-content-sha256: {sha256(body.encode())}",
-                    "-HContent-Type: text/plain",
-                    "-d",
-                    body,
-                    self.endpoint + path,
-                ],
-                capture_output=True,
-            ).returncode
-            == 0
+        return self.send("PUT", path, body) is not None
+
+    def list(self, prefix):
+        return re.findall("<Key>(.*?)</Key>", self.send("GET", f"/backups?list-type=2&prefix={quote(prefix, safe='')}"))
+
+    def send(self, method, path, body=""):
+        """Returns the body of the response, or None after an error."""
+        done = subprocess.run(
+            [
+                "curl",
+                "-fsm10",
+                "--noproxy",
+                "*",
+                f"-X{method}",
+                "--aws-sigv4",
+                f"aws:amz:{REGION}:s3",
+                f"-u{KEY_ID}:{SECRET}",
+                f"-Hx-amz-content-sha256: {sha256(body.encode())}",
+                "-HContent-Type: text/plain",
+                "-d",
+                body,
+                self.endpoint + path,
+            ],
+            capture_output=True,
+            text=True,
         )
+        return done.stdout if done.returncode == 0 else None
 
     def start(self):
         first = self.process is None

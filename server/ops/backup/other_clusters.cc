@@ -24,10 +24,15 @@ void OtherClusters::Refresh(const Keyring& keys) {
   // restored as a drill. If this cluster were lost before recording that one, the drill would be
   // mistaken for its successor.
   if (!is_due && !parts_.replica.leading()) return;
-  const absl::StatusOr<std::vector<uint64_t>> found = ListClusters(*parts_.options.store);
+  const auto is_own = std::bind_front(IsSameCluster, parts_.replica.cluster_id());
+  const auto skip_check = [&](uint64_t id) {
+    return is_own(id) || (!is_due && listed_ && std::ranges::binary_search(*listed_, id));
+  };
+  const absl::StatusOr<std::vector<uint64_t>> found =
+      ListClusters(*parts_.options.store, skip_check);
   if (!found.ok() && !absl::IsNotFound(found.status())) return;
   std::vector<uint64_t> ids = found.value_or(std::vector<uint64_t>());
-  std::erase_if(ids, std::bind_front(IsSameCluster, parts_.replica.cluster_id()));
+  std::erase_if(ids, is_own);
   std::ranges::sort(ids);
   if (!is_due && listed_ == ids) return;
   next_read_ = now + kReadHeadsIntervals * parts_.options.interval;

@@ -71,7 +71,8 @@ absl::StatusOr<TimelineEnd> ReadTimelineEnd(const Parts& parts, const Repository
 
 absl::StatusOr<Timelines> ListTimelines(const Parts& parts, uint64_t current) {
   const uint64_t cluster = parts.replica.cluster_id();
-  const auto ids = ListClusters(*parts.options.store);
+  // Include empty folders, so that a new timeline doesn't reuse the ID of a deleted one.
+  const auto ids = ListClusters(*parts.options.store, [](uint64_t) { return true; });
   if (!absl::IsNotFound(ids.status())) RETURN_IF_ERROR(ids.status());
   std::set<uint64_t> numbers;
   for (const uint64_t id : ids.value_or(std::vector<uint64_t>())) {

@@ -3,6 +3,7 @@
 import functools
 import http.client
 import os
+import shutil
 import time
 
 import pytest
@@ -13,17 +14,22 @@ from kvdtest.backups import (
     backup,
     backup_metric,
     chains,
+    exported,
+    flags,
     new_key,
     put_large,
     refusal,
     restored_state,
     rfc3339,
+    single,
     state,
+    status_text,
     write,
 )
 from kvdtest.cluster import Cluster, await_condition
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.load import Load
+from kvdtest.members import identity
 from kvdtest.s3_servers import PRIVATE, Seaweed
 
 pytestmark = [pytest.mark.long, pytest.mark.s3, pytest.mark.needs("weed"), pytest.mark.usefixtures("s3_credentials")]
@@ -104,3 +110,27 @@ def test_a_restore_to_the_second_before_a_wrong_delete():
         assert restored_state(*source) == state(cluster)
         for member in cluster.members:
             assert PRIVATE not in member.log()
+
+
+def test_a_drill_that_was_deleted_from_a_versioned_bucket_is_no_backup():
+    with single() as production, single() as drill, Seaweed("weed", production.folder / "weed") as s3:
+        s3.start()
+        versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        assert s3.put("/backups?versioning=", versioning)
+        for cluster in production, drill:
+            cluster.flags += [*flags(s3.url), "--bootstrap-on-total-loss=restore"]
+        write(production.start(), "put", "k", "real")
+        backup("restore", s3.url, f"--data-dir={drill.members[0].data_dir}")
+        write(drill.start(), "put", "k", "drill")
+        folder = f"some/prefix/{identity(drill.members[0])[0].zfill(16)}/"
+        await_condition("the warning", lambda: "same backup URL" in status_text(production))
+        drill.members[0].stop()
+        for key in s3.list(folder):
+            assert s3.send("DELETE", f"/backups/{key}") is not None
+        assert s3.list(folder) == []
+
+        assert exported(s3.url) == {"k": b"real"}
+        await_condition("a status without warnings", lambda: "Warning" not in status_text(production))
+        production.members[0].kill()
+        shutil.rmtree(production.members[0].data_dir)
+        assert production.start().kvctl("get", "k").stdout == "real"

@@ -78,7 +78,8 @@ absl::Status CheckSameFolder(const std::string& url, std::string_view folder) {
 }
 
 absl::Status VerifyNewest(char** argv) {
-  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(argv[1], ProcessEnvironment(), nullptr));
+  ASSIGN_OR_RETURN(const auto store,
+                   OpenObjectStore(argv[1], ProcessEnvironment(), nullptr, {.waits = true}));
   ASSIGN_OR_RETURN(
       backup::Planner planner,
       OpenPlanner(store.get(), argv[2], ParseNumber<uint64_t>(argv[3], 16).value_or(0)));
@@ -230,7 +231,10 @@ absl::StatusOr<SnapshotInfo> BackupStore::Restore(rocksdb::Env* env, RestoreOpti
   const bool uses_backup_url = config_.node.restore.from.empty();
   const std::string& url = uses_backup_url ? config_.backup.url : config_.node.restore.from;
   const uint64_t id = uses_backup_url ? restore.cluster_id : config_.backup.restore_cluster_id;
-  ASSIGN_OR_RETURN(const auto store, OpenObjectStore(url, ProcessEnvironment(), &cancelled_));
+  const OutagePolicy outages{
+      .waits = true, .warn = [](std::string_view text) { spdlog::warn("restoring: {}", text); }};
+  ASSIGN_OR_RETURN(const auto store,
+                   OpenObjectStore(url, ProcessEnvironment(), &cancelled_, outages));
   ASSIGN_OR_RETURN(backup::Planner planner, OpenPlanner(store.get(), config_.backup.key_file, id));
   // Start the revisions above those of every cluster in the store. An unreadable cluster is an
   // error, or only a warning if the operator has chosen a --restore-bump-revision.

@@ -17,7 +17,7 @@ namespace {
 
 constexpr absl::Duration kDataPollInterval = absl::Milliseconds(20);
 constexpr absl::Duration kStuckTimeout = absl::Seconds(3);
-constexpr absl::Duration kFinishTasksTimeout = absl::Seconds(2);
+constexpr absl::Duration kFinishTasksTimeout = absl::Seconds(3);
 constexpr absl::Duration kSuccessorPollInterval = absl::Seconds(2);
 constexpr absl::Duration kExitDelay = absl::Seconds(1);
 

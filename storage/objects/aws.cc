@@ -3,10 +3,8 @@
 #include <openssl/evp.h>
 
 #include <algorithm>
-#include <chrono>
 #include <nlohmann/json.hpp>
 #include <pugixml.hpp>
-#include <thread>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
@@ -22,10 +20,6 @@ namespace kv::objects {
 namespace {
 
 using enum absl::StatusCode;
-
-constexpr int kAttemptsMax = 4;
-constexpr std::chrono::milliseconds kRetryDelay(100);
-constexpr std::chrono::seconds kRetryTimeout(5);  // Retries stop this long after the first failure.
 
 constexpr char kContainerPath[] = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 constexpr char kContainerUrl[] = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -108,9 +102,9 @@ absl::StatusOr<HttpClient::Response> CallOnce(const HttpClient& http,
                                               const Credentials& hidden) {
   auto response = http.Send(request);
   if (!response.ok()) {
-    return Unavailable(
+    return kNoResponseTag.AddTo(Unavailable(
         "no complete response from {} ({}); check the endpoint, the network and any proxy",
-        ServerOf(request.url).HostPort(), Message(response.status()));
+        ServerOf(request.url).HostPort(), Message(response.status())));
   }
   // Check the body too, because CompleteMultipartUpload can return an error with status 200.
   const bool failed_late =
@@ -225,22 +219,23 @@ void SignForS3(HttpClient::Request& request, const Credentials& keys, const std:
 
 absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
                                              const HttpClient::Request& request,
-                                             const Credentials& hidden,
-                                             const std::atomic<bool>* cancelled) {
-  auto response = CallOnce(http, request, hidden);
-  const auto deadline = std::chrono::steady_clock::now() + kRetryTimeout;
-  for (int attempts = 1; absl::IsUnavailable(response.status()); ++attempts) {
-    if (cancelled != nullptr && *cancelled) return absl::CancelledError("canceled");
-    if (attempts == kAttemptsMax || std::chrono::steady_clock::now() > deadline) break;
-    std::this_thread::sleep_for(kRetryDelay * attempts);
+                                             const Credentials& hidden, Retrier& retrier,
+                                             absl::Duration min_retry_delay) {
+  absl::StatusOr<HttpClient::Response> response;
+  const auto attempt = [&] {
     response = CallOnce(http, request, hidden);
-  }
+    return response.status();
+  };
+  RETURN_IF_ERROR(retrier.Run(attempt, min_retry_delay));
   return response;
 }
 
 CredentialSource::CredentialSource(Variables environment, std::string sts_url,
-                                   const std::atomic<bool>* cancelled)
-    : environment_(std::move(environment)), sts_url_(std::move(sts_url)), cancelled_(cancelled) {}
+                                   const std::atomic<bool>* cancelled, const OutagePolicy& outages)
+    : environment_(std::move(environment)),
+      sts_url_(std::move(sts_url)),
+      cancelled_(cancelled),
+      retrier_(outages, cancelled) {}
 
 absl::StatusOr<Credentials> CredentialSource::Get() {
   if (!Variable("AWS_ACCESS_KEY_ID").empty()) {
@@ -315,7 +310,7 @@ absl::StatusOr<Credentials> CredentialSource::FromWebIdentity() const {
                          .cancelled = cancelled_,
                          .proxy = ProxyFor(sts_url_, environment_)});
   const HttpClient::Request request{.method = "POST", .url = sts_url_ + "/", .body = form};
-  ASSIGN_OR_RETURN(const auto response, CallAws(http, request, {.token = token}, cancelled_));
+  ASSIGN_OR_RETURN(const auto response, CallAws(http, request, {.token = token}, retrier_));
   const auto field = [&](const std::string& name) {
     const std::string path =
         "AssumeRoleWithWebIdentityResponse/AssumeRoleWithWebIdentityResult/Credentials/" + name;
@@ -331,7 +326,7 @@ absl::StatusOr<std::string> CredentialSource::SendWithoutProxy(const HttpClient:
   }
   const HttpClient http(
       {.ca_file = Variable("AWS_CA_BUNDLE"), .timeout = absl::Seconds(2), .cancelled = cancelled_});
-  const auto response = CallAws(http, request, {.token = token}, cancelled_);
+  const auto response = CallAws(http, request, {.token = token}, retrier_);
   if (response.ok()) return std::string(Trim(response->body));
   const std::string why(Message(response.status()));
   // Drop the suggested next step at the end of the message, because it applies only to S3.

@@ -8,6 +8,7 @@
 #include "base/http_client.h"
 #include "base/mutex.h"
 #include "base/text.h"
+#include "storage/objects/retrier.h"
 
 namespace kv::objects {
 
@@ -33,19 +34,20 @@ struct Credentials {
 void SignForS3(HttpClient::Request& request, const Credentials& keys, const std::string& region,
                Variables headers = {});
 
-// Sends the request, and retries a few times if the server or the connection fails. Returns a
+// Sends the request, and has `retrier` repeat it if the server or the connection fails. Returns a
 // response with status 2xx or 416 (Range Not Satisfiable), or an error that says what went wrong
 // and what to do about it. The error never reveals the credentials in `hidden`.
 absl::StatusOr<HttpClient::Response> CallAws(const HttpClient& http,
                                              const HttpClient::Request& request,
-                                             const Credentials& hidden,
-                                             const std::atomic<bool>* cancelled);
+                                             const Credentials& hidden, Retrier& retrier,
+                                             absl::Duration min_retry_delay = {});
 
 // Finds credentials in the sources listed in docs/operate/backup.md. Role credentials are renewed
 // after half their lifetime, and stay in use until they expire if the renewal fails. Thread-safe.
 class CredentialSource {
  public:
-  CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled);
+  CredentialSource(Variables environment, std::string sts_url, const std::atomic<bool>* cancelled,
+                   const OutagePolicy& outages);
   absl::StatusOr<Credentials> Get();
   void Invalidate();  // Drops the cached role credentials. Call it when the server rejects them.
 
@@ -66,6 +68,7 @@ class CredentialSource {
   const Variables environment_;
   const std::string sts_url_;
   const std::atomic<bool>* const cancelled_;
+  mutable Retrier retrier_;
   Mutex mutex_;
   Credentials role_ ABSL_GUARDED_BY(mutex_);
   absl::Time renew_at_ ABSL_GUARDED_BY(mutex_);

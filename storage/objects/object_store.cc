@@ -145,10 +145,11 @@ bool IsObjectStoreUrl(std::string_view text) {
 
 absl::StatusOr<std::unique_ptr<ObjectStore>> OpenObjectStore(std::string_view url,
                                                              const Variables& environment,
-                                                             const std::atomic<bool>* cancelled) {
+                                                             const std::atomic<bool>* cancelled,
+                                                             const OutagePolicy& outages) {
   if (url.starts_with(kS3Scheme)) {
     ASSIGN_OR_RETURN(auto location, ParseS3(url.substr(kS3Scheme.size()), environment));
-    return objects::NewS3Store(std::move(location), environment, cancelled);
+    return objects::NewS3Store(std::move(location), environment, cancelled, outages);
   }
   if (!url.starts_with("file:///")) {
     return absl::InvalidArgumentError(

@@ -18,6 +18,7 @@
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "absl/time/time.h"
 #include "base/status_tag.h"
 #include "base/text.h"
 
@@ -46,6 +47,15 @@ class ObjectStore {
   virtual absl::Status List(const std::string& folder, const std::string& after,
                             const Visit& visit) = 0;
   virtual std::string UrlOf(std::string_view name) const = 0;  // The name "" gives the store's URL.
+  // How long the caller must pause between two calls to Put with the same name.
+  virtual absl::Duration OverwriteInterval() const { return absl::ZeroDuration(); }
+};
+
+// What a store does while its server is failing or overloaded. By default, calls fail within
+// seconds, which suits a caller that reports the error and tries again later.
+struct OutagePolicy {
+  bool waits = false;  // Retry for a minute, because the caller would have to start over.
+  std::function<void(std::string_view)> warn = {};  // If set, announces such a wait.
 };
 
 // Whether the text begins with s3:// or file://.
@@ -55,6 +65,7 @@ bool IsObjectStoreUrl(std::string_view text);
 // I/O. Once `*cancelled` is true, calls on the store fail quickly. `cancelled` may be null.
 absl::StatusOr<std::unique_ptr<ObjectStore>> OpenObjectStore(std::string_view url,
                                                              const Variables& environment,
-                                                             const std::atomic<bool>* cancelled);
+                                                             const std::atomic<bool>* cancelled,
+                                                             const OutagePolicy& outages = {});
 
 }  // namespace kv

@@ -12,6 +12,8 @@ namespace {
 constexpr size_t kPartBytes = size_t{8} << 20;  // S3 allows 10,000 parts, so 78 GiB per object.
 constexpr absl::Duration kStallTimeout = absl::Seconds(12);
 constexpr absl::Duration kCompletionTimeout = absl::Seconds(60);  // For CompleteMultipartUpload.
+// Cloudflare R2 and Google Cloud Storage allow one write per second to an object.
+constexpr absl::Duration kOverwriteInterval = absl::Seconds(1);
 
 // Returns the next part of a multipart upload. All parts but the last have kPartBytes, because some
 // servers require equal sizes. `surplus` carries the excess bytes over to the next call.
@@ -27,9 +29,15 @@ absl::StatusOr<std::string> NextPart(const ObjectStore::Source& source, std::str
   return part;
 }
 
+// Whether the request uploads a whole object, as opposed to one part.
+bool IsSimplePut(const HttpClient::Request& request) {
+  return request.method == "PUT" && request.url.find('?') == std::string::npos;
+}
+
 class S3Store final : public ObjectStore {
  public:
-  S3Store(S3Location location, const Variables& environment, const std::atomic<bool>* cancelled)
+  S3Store(S3Location location, const Variables& environment, const std::atomic<bool>* cancelled,
+          const OutagePolicy& outages)
       : location_(std::move(location)),
         ca_file_(FirstVariable(environment, {"AWS_CA_BUNDLE"})),
         proxy_(ProxyFor(location_.bucket_url, environment)),
@@ -40,7 +48,8 @@ class S3Store final : public ObjectStore {
                .cancelled = cancelled,
                .reuse_connections = true,
                .proxy = proxy_}),
-        credentials_(environment, location_.sts_url, cancelled) {}
+        retrier_(outages, cancelled),
+        credentials_(environment, location_.sts_url, cancelled, outages) {}
 
   absl::Status Put(const std::string& name, const Source& source) override {
     std::string surplus;
@@ -135,6 +144,8 @@ class S3Store final : public ObjectStore {
     return url;
   }
 
+  absl::Duration OverwriteInterval() const override { return kOverwriteInterval; }
+
  private:
   using Request = HttpClient::Request;
   using Response = HttpClient::Response;
@@ -158,8 +169,7 @@ class S3Store final : public ObjectStore {
   absl::StatusOr<Credentials> Sign(Request& request) {
     ASSIGN_OR_RETURN(Credentials keys, credentials_.Get());
     // Send the encryption headers only when creating an object. S3 rejects them in other requests.
-    const bool creates = request.url.ends_with("?uploads=") ||
-                         (request.method == "PUT" && request.url.find('?') == std::string::npos);
+    const bool creates = request.url.ends_with("?uploads=") || IsSimplePut(request);
     SignForS3(request, keys, location_.region, creates ? location_.encryption : Variables());
     return keys;
   }
@@ -169,7 +179,10 @@ class S3Store final : public ObjectStore {
     request.stall_timeout = stall_timeout;
     const auto keys = Sign(request);
     if (!keys.ok()) return Failed(verb, name, keys.status());
-    auto response = CallAws(http_, request, *keys, cancelled_);
+    // A write that seems to have failed may have taken effect, so its retry is an overwrite.
+    const bool stores_object = request.method == "POST" || IsSimplePut(request);
+    auto response = CallAws(http_, request, *keys, retrier_,
+                            stores_object ? kOverwriteInterval : absl::ZeroDuration());
     if (response.ok()) return response;
     if (absl::IsUnauthenticated(response.status())) credentials_.Invalidate();
     return Failed(verb, name, response.status());
@@ -217,14 +230,16 @@ class S3Store final : public ObjectStore {
   const HttpClient::Proxy proxy_;
   const std::atomic<bool>* const cancelled_;
   const HttpClient http_;
+  Retrier retrier_;
   CredentialSource credentials_;
 };
 
 }  // namespace
 
 std::unique_ptr<ObjectStore> NewS3Store(S3Location location, const Variables& environment,
-                                        const std::atomic<bool>* cancelled) {
-  return std::make_unique<S3Store>(std::move(location), environment, cancelled);
+                                        const std::atomic<bool>* cancelled,
+                                        const OutagePolicy& outages) {
+  return std::make_unique<S3Store>(std::move(location), environment, cancelled, outages);
 }
 
 }  // namespace kv::objects

@@ -19,6 +19,7 @@ struct S3Location {
   Variables encryption;  // The headers that ask the server to encrypt a new object.
 };
 std::unique_ptr<ObjectStore> NewS3Store(S3Location location, const Variables& environment,
-                                        const std::atomic<bool>* cancelled);
+                                        const std::atomic<bool>* cancelled,
+                                        const OutagePolicy& outages);
 
 }  // namespace kv::objects

@@ -28,7 +28,12 @@ absl::StatusOr<std::unique_ptr<ObjectStore>> OpenBackupStore(const Arguments& ar
     return InvalidArgument("{} expects one argument: s3://BUCKET/PREFIX or file:///PATH",
                            arguments.path);
   }
-  return OpenObjectStore(url, ProcessEnvironment(), &InterruptFlag());
+  const auto warn = [](std::string_view text) {
+    ProgressLine::Clear();
+    Warn(text);
+  };
+  return OpenObjectStore(url, ProcessEnvironment(), &InterruptFlag(),
+                         {.waits = true, .warn = warn});
 }
 
 absl::StatusOr<backup::Keyring> BackupKeysOf(const BackupArguments& arguments) {

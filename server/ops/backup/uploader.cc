@@ -51,7 +51,10 @@ Uploader::Uploader(backup::Parts parts)
 // Uploads the latest changes before this member stops, because the whole cluster may be stopping.
 bool Uploader::Finish(Loop::Task done) {
   if (!uploads_) return false;
-  Wake(std::move(done));
+  loop_->Post([this, done = std::move(done)]() mutable {
+    on_finished_ = std::move(done);
+    Round();
+  });
   return true;
 }
 
@@ -60,11 +63,8 @@ void Uploader::Close() {
   loop_->Stop();
 }
 
-void Uploader::Wake(Loop::Task done) {
-  loop_->Post([this, done = std::move(done)]() mutable {
-    Round();
-    std::move(done)();
-  });
+void Uploader::Wake() {
+  loop_->Post([this] { Round(); });
 }
 
 void Uploader::Tick() {
@@ -77,6 +77,7 @@ void Uploader::Tick() {
 void Uploader::Round() {
   ProposeTimestamp();
   const absl::Duration began = parts_.runtime.Uptime();
+  head_is_postponed_ = false;
   const absl::Status status = TryRound();
   const absl::Duration now = parts_.runtime.Uptime();
   // This member can claim to be the only uploader only after a run of quick, successful uploads. A
@@ -96,6 +97,12 @@ void Uploader::Round() {
   bases_.Follow(uploads_ ? std::optional(head_) : std::nullopt, TimelineId());
   const bool complete = IsRestorable(parts_.kv_store.applied_state(), stored_);
   const std::vector<uint64_t> competing = other_clusters_.Competing({TimelineId(), stored_});
+  if (!uploads_) head_write_status_ = absl::OkStatus();
+  if (head_is_postponed_) {
+    PostRoundForHead();
+  } else if (on_finished_) {
+    std::exchange(on_finished_, nullptr)();
+  }
   const MutexLock lock(mutex_);
   const std::string error(Message(status.ok() ? head_authenticity_ : status));
   if (error.empty() && !published_.error.empty()) {
@@ -113,6 +120,16 @@ void Uploader::Round() {
   if (now - alone_since_ >= kTakeOverIntervals * parts_.options.interval) {
     published_.alone_until = began + (kTakeOverIntervals - 1) * parts_.options.interval;
   }
+}
+
+// Schedules a round for the moment when `head` may be written again.
+void Uploader::PostRoundForHead() {
+  const absl::Duration due = HeadWritableAt();
+  if (std::exchange(head_round_at_, due) == due) return;
+  loop_->PostAfter(std::max(due - parts_.runtime.Uptime(), absl::ZeroDuration()), [this] {
+    head_round_at_.reset();
+    Round();
+  });
 }
 
 // If no applied command has a timestamp yet, as in an idle cluster, the leader proposes a no-op to
@@ -287,7 +304,7 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   if (read.uploader != parts_.replica.id()) alone_since_ = parts_.runtime.Uptime();
   if (read == stored_) return;
   stored_ = read;
-  stored_since_ = waiting_since_ = parts_.runtime.Uptime();
+  stored_since_ = waiting_since_ = head_touched_at_ = parts_.runtime.Uptime();
   if (read.last.index >= head_.last.index) {
     head_ = read;
     return;
@@ -301,6 +318,13 @@ void Uploader::LearnHead(const TimelineEnd& end) {
   bases_.Follow(std::nullopt);
   head_.restorable = read.restorable;
   head_.first = read.first;
+}
+
+// The store's limit applies to all members together, so another member's write counts too. A
+// follower pauses twice as long, so that it can't keep the leader from taking the upload back.
+absl::Duration Uploader::HeadWritableAt() const {
+  const bool yields = !parts_.replica.leading() && !on_finished_;
+  return head_touched_at_ + (yields ? 2 : 1) * parts_.options.store->OverwriteInterval();
 }
 
 bool Uploader::HeartbeatIsDue() const {
@@ -324,7 +348,9 @@ bool Uploader::IsOurTurn() {
   // A follower takes over only if the backup has been overdue for a while, so restart the wait as
   // long as it is up to date.
   if (applied == stored_.last.index && !lacks_heartbeat) waiting_since_ = now;
-  if (now - waiting_since_ < kTakeOverIntervals * parts_.options.interval) return false;
+  const absl::Duration interval =
+      std::max(parts_.options.interval, parts_.options.store->OverwriteInterval());
+  if (now - waiting_since_ < kTakeOverIntervals * interval) return false;
   COVER("backup.follower_takes_over");
   return true;
 }
@@ -364,7 +390,7 @@ absl::Status Uploader::Upload(const Repository& repository) {
   }
   if (head_.last.index <= state.index) RETURN_IF_ERROR(MoveHead(repository, state, applied.digest));
   RETURN_IF_ERROR(WriteHead(repository));
-  if (!HeartbeatIsDue()) return absl::OkStatus();
+  if (head_is_postponed_ || !HeartbeatIsDue()) return absl::OkStatus();
   // If the cluster is idle, advance the time in `head`. Use a linearizable read to confirm that it
   // is idle, because this member may be partitioned.
   parts_.replica.Read(kQuorumTimeout, [this, state, now = parts_.Now()](const ReadResult& result) {
@@ -424,7 +450,12 @@ absl::Status Uploader::WriteHead(const Repository& repository) {
     head_.relations = other_clusters_.Update(head_.relations.value_or(Relations()));
   }
   if (head_ == stored_ && head_authenticity_.ok()) return absl::OkStatus();
-  RETURN_IF_ERROR(repository.WriteHead(head_));
+  // Only `head` has to wait. The segments are already stored, and a restore finds them without it.
+  head_is_postponed_ = parts_.runtime.Uptime() < HeadWritableAt();
+  if (head_is_postponed_) return head_write_status_;
+  head_write_status_ = repository.WriteHead(head_);
+  head_touched_at_ = parts_.runtime.Uptime();
+  RETURN_IF_ERROR(head_write_status_);
   if (stored_.uploader != head_.uploader) {
     spdlog::info("backup: this member is now the uploader: url={}", repository.UrlOf(""));
   }

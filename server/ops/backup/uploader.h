@@ -33,12 +33,12 @@ class Uploader final : public BackgroundTask {
   bool KeepsEntriesThrough(Index index) override { return journal_.Keeps(index); }
 
  private:
-  // Begins a round at once, and calls `done` after it. If Close comes first, `done` is not called.
-  void Wake(Loop::Task done = [] {});
+  void Wake();  // Begins a round at once.
 
   // These functions run on the loop.
   void Tick();
   void Round();
+  void PostRoundForHead();
   void ProposeTimestamp();
   bool MustNotUpload() const;
   absl::Status TryRound();
@@ -60,6 +60,7 @@ class Uploader final : public BackgroundTask {
   absl::Status Upload(const Repository& repository);
   absl::Status MoveHead(const Repository& repository, const Point& to, uint64_t digest);
   absl::Status WriteHead(const Repository& repository);
+  absl::Duration HeadWritableAt() const;
   bool HeartbeatIsDue() const;
 
   const backup::Parts parts_;
@@ -78,6 +79,12 @@ class Uploader final : public BackgroundTask {
   BackupHead stored_;               // The `head` object as this member last read or wrote it.
   absl::Status head_authenticity_;  // An error if the stored `head` could not be authenticated.
   absl::Duration stored_since_;
+  // When this member last finished an attempt to write `head`, or found that it had changed.
+  absl::Duration head_touched_at_ = -absl::InfiniteDuration();
+  absl::Status head_write_status_;               // Of the last attempt in this turn as uploader.
+  bool head_is_postponed_ = false;               // The last round came too early to write `head`.
+  std::optional<absl::Duration> head_round_at_;  // When PostRoundForHead's last round is due.
+  Loop::Task on_finished_;                       // Set while Finish waits for its upload.
   absl::Duration waiting_since_;  // When this member began to wait for another member's upload.
   // This member has been the only uploader since this time.
   absl::Duration alone_since_;

@@ -12,6 +12,7 @@
 #include "base/sha256.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "base/text_file.h"
 
 namespace kv {
 namespace {
@@ -73,6 +74,8 @@ std::string NewSecretKey() {
 }
 
 absl::StatusOr<std::vector<SecretKey>> ParseSecret(const SecretKind& kind, std::string_view text) {
+  RETURN_IF_ERROR(CheckTextStart(text));
+  text = WithoutByteOrderMark(text);
   std::vector<SecretKey> keys;
   for (const absl::string_view line :
        absl::StrSplit(absl::string_view(text.data(), text.size()), '\n', absl::SkipWhitespace())) {

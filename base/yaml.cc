@@ -187,9 +187,8 @@ class TreeBuilder : public YAML::EventHandler {
       Fail(last_line_, "YAML tags are not supported; quote a value that begins with \"!\"");
     }
     const size_t bytes = sizeof(YamlNode) + text.size();
-    return {.node = {kind, last_line_, "", std::move(text), {}},
-            .position = mark.pos,
-            .bytes = bytes};
+    return {
+        .node = {kind, last_line_, "", std::move(text), {}}, .position = mark.pos, .bytes = bytes};
   }
 
   bool MayCopy(const Value& value, int line) {
@@ -316,12 +315,27 @@ absl::StatusOr<YamlNode> LoadYaml(std::string_view bytes, size_t bytes_max) {
                              builder.last_line());
     }
     // What follows a colon in yaml-cpp's messages is taken from the input.
+    std::string cause = error.msg.substr(0, error.msg.find(": "));
+    if (cause == YAML::ErrorMsg::END_OF_MAP) {
+      cause = "expected \"key: value\" with a space after the colon, indented like the other keys";
+    }
     return InvalidArgument("line {}: not valid YAML: {}",
-                           std::clamp<int64_t>(error.mark.line + 1, 1, lines),
-                           error.msg.substr(0, error.msg.find(": ")));
+                           std::clamp<int64_t>(error.mark.line + 1, 1, lines), cause);
   }
   RETURN_IF_ERROR(builder.status());
   return builder.TakeRoot();
+}
+
+std::string JsonOf(const YamlNode& node) {
+  if (node.IsNull()) return "null";
+  if (node.IsScalar()) return nlohmann::json(node.text).dump();
+  std::string items;
+  for (const YamlNode& item : node.items) {
+    if (!items.empty()) items += ", ";
+    if (node.IsMap()) items += nlohmann::json(item.key).dump() + ": ";
+    items += JsonOf(item);
+  }
+  return node.IsMap() ? "{" + items + "}" : "[" + items + "]";
 }
 
 }  // namespace kv

@@ -38,4 +38,7 @@ struct YamlNode {
 // quote a value, which could be a secret.
 absl::StatusOr<YamlNode> LoadYaml(std::string_view bytes, size_t bytes_max = size_t{1} << 20);
 
+// Returns the node as one line of JSON, in which every scalar is a string.
+std::string JsonOf(const YamlNode& node);
+
 }  // namespace kv

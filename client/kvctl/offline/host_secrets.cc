@@ -1,7 +1,6 @@
 #include "client/kvctl/offline/host_secrets.h"
 
 #include <fmt/format.h>
-#include <yaml-cpp/yaml.h>
 
 #include <algorithm>
 #include <array>
@@ -18,6 +17,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "base/x509/issue.h"
+#include "base/yaml.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/output/output.h"
 #include "storage/backup/sealing.h"
@@ -44,12 +44,12 @@ class HostSettings {
     HostSettings host(folder.Path(directory));
     const std::string path = folder.Path(directory + "/kvd.yaml");
     ASSIGN_OR_RETURN(const std::string yaml, ReadWholeFile(path));
-    try {
-      host.AddYaml(YAML::Load(yaml), "");
-    } catch (const YAML::Exception& error) {
-      return FailedPrecondition("cannot find the secrets in {}: line {} is not valid YAML", path,
-                                error.mark.line + 1);
+    const absl::StatusOr<YamlNode> settings = LoadYaml(yaml);
+    if (!settings.ok()) {
+      return FailedPrecondition("cannot find the secrets in {}: {}", path,
+                                Message(settings.status()));
     }
+    host.AddYaml(*settings, "");
     if (!folder.Has(directory + "/environment")) return host;
     ASSIGN_OR_RETURN(const std::string variables,
                      ReadWholeFile(folder.Path(directory + "/environment")));
@@ -88,14 +88,14 @@ class HostSettings {
   explicit HostSettings(std::string directory) : directory_(std::move(directory)) {}
 
   // Adds the settings in `map`, flattening etcd's nested TLS sections into kvd's flag names.
-  void AddYaml(const YAML::Node& map, const std::string& prefix) {
-    for (const auto& entry : map) {
-      const std::string name = absl::AsciiStrToLower(entry.first.Scalar());
+  void AddYaml(const YamlNode& map, const std::string& prefix) {
+    for (const YamlNode& entry : map.items) {
+      const std::string name = absl::AsciiStrToLower(entry.key);
       if (name == "client-transport-security" || name == "peer-transport-security") {
-        AddYaml(entry.second, name.starts_with("peer-") ? "peer-" : "");
-      } else if (!entry.second.IsNull()) {
+        AddYaml(entry, name.starts_with("peer-") ? "peer-" : "");
+      } else if (!entry.IsNull()) {
         Add(name.starts_with(prefix) ? name : prefix + name,
-            entry.second.IsScalar() ? entry.second.Scalar() : YAML::Dump(entry.second));
+            entry.IsScalar() ? entry.text : JsonOf(entry));
       }
     }
   }
@@ -168,23 +168,23 @@ std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::s
       .advice = "--dir has no valid copy of this file, so change the passwords of all its users."};
   const std::optional<std::string> text = host.Content(host.FileAt(path));
   if (!text) return {unknown};
+  const absl::StatusOr<YamlNode> users = LoadYaml(*text);
+  if (!users.ok() || !users->IsMap()) return {unknown};
   std::vector<HostSecret> secrets;
-  try {
-    for (const auto& entry : YAML::Load(*text)) {
-      const auto password_path = entry.second["password-file"].as<std::string>("");
-      const std::string file = host.FileAt(password_path);
-      const bool is_hash = host.Content(file).value_or("").starts_with(kPasswordHashPrefix);
-      if (password_path.empty() || is_hash) continue;
-      const std::string user = entry.first.Scalar();
-      secrets.push_back(
-          {.kind = HostSecret::Kind::kPassword,
-           .name = fmt::format("the password of {} ({})", PrintableName(user), password_path),
-           .advice = "change it in that file on all members, and in the application.",
-           .file = file,
-           .user = user});
-    }
-  } catch (const YAML::Exception&) {
-    return {unknown};
+  for (const YamlNode& entry : users->items) {
+    if (!entry.IsMap()) return {unknown};
+    const YamlNode* const field = entry.Find("password-file");
+    const std::string password_path = field == nullptr ? "" : field->text;
+    const std::string file = host.FileAt(password_path);
+    const bool is_hash = host.Content(file).value_or("").starts_with(kPasswordHashPrefix);
+    if (password_path.empty() || is_hash) continue;
+    const std::string& user = entry.key;
+    secrets.push_back(
+        {.kind = HostSecret::Kind::kPassword,
+         .name = fmt::format("the password of {} ({})", PrintableName(user), password_path),
+         .advice = "change it in that file on all members, and in the application.",
+         .file = file,
+         .user = user});
   }
   return secrets;
 }

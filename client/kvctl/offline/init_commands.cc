@@ -11,6 +11,7 @@
 #include "base/secret_key.h"
 #include "base/url.h"
 #include "base/x509/names.h"
+#include "base/yaml.h"
 #include "client/kvctl/cli/contexts.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/cli/session.h"
@@ -407,11 +408,10 @@ absl::StatusOr<std::string> RemoveFromContexts(const ClusterFolder& folder, cons
 
 // Returns a setting of the kvd.yaml in `directory`, or an empty string.
 std::string SettingOf(const ClusterFolder& folder, const std::string& directory, const char* name) {
-  try {
-    return YAML::LoadFile(folder.Path(directory + "/kvd.yaml"))[name].as<std::string>("");
-  } catch (const YAML::Exception&) {
-    return "";
-  }
+  const absl::StatusOr<YamlNode> settings =
+      LoadYaml(ReadWholeFile(folder.Path(directory + "/kvd.yaml")).value_or(""));
+  const YamlNode* const setting = settings.ok() ? settings->Find(name) : nullptr;
+  return setting != nullptr && setting->IsScalar() ? setting->text : "";
 }
 
 // Returns what the operator must still do after copying the new files to the hosts: hand out new

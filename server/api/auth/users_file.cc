@@ -1,8 +1,5 @@
 #include "server/api/auth/users_file.h"
 
-#include <yaml-cpp/yaml.h>
-
-#include <set>
 #include <utility>
 
 #include "absl/functional/function_ref.h"
@@ -11,7 +8,7 @@
 #include "base/principal.h"
 #include "base/sha256.h"
 #include "base/status.h"
-#include "base/text.h"
+#include "base/yaml.h"
 
 namespace kv::auth {
 namespace {
@@ -24,9 +21,13 @@ using PasswordReader = absl::FunctionRef<absl::StatusOr<PasswordFile>(const std:
 
 // Reads a user's read, readwrite or roles list. `bytes` accumulates the size of all lists, because
 // YAML aliases can expand a small file into a huge one.
-absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDeclaration::User& user,
-                      size_t& bytes) {
+absl::Status ReadList(const YamlNode& list, UserDeclaration::User& user, size_t& bytes) {
+  const std::string& field = list.key;
   google::protobuf::RepeatedPtrField<std::string>* target = nullptr;
+  if (field.find_first_of(":= ") != field.npos) {
+    // Don't quote a field such as "password:x", which includes its value.
+    return FailedPrecondition("a field must have the form \"name: value\", with a space");
+  }
   if (field == "read") {
     target = user.mutable_read();
   } else if (field == "readwrite") {
@@ -37,9 +38,9 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
     return FailedPrecondition("unknown field {}; expected password-file, read, readwrite or roles",
                               QuoteForLog(field));
   }
-  if (!list.IsSequence()) return FailedPrecondition("{} must be a list", field);
-  for (const YAML::Node& item : list) {
-    std::string text = item.Scalar();
+  if (!list.IsList()) return FailedPrecondition("{} must be a list", field);
+  for (const YamlNode& item : list.items) {
+    std::string text = item.IsScalar() ? item.text : "";
     // Reject an empty prefix: it would grant access to all keys, and an unset template variable
     // could produce one by accident.
     if (text.empty())
@@ -54,43 +55,46 @@ absl::Status ReadList(const std::string& field, const YAML::Node& list, UserDecl
   return absl::OkStatus();
 }
 
-absl::Status ReadUser(const std::string& name, const YAML::Node& fields,
-                      PasswordReader read_password, UsersFile& file, size_t& bytes) {
-  if (name.empty() || name == kRoot || Utf8Bytes(name) != name.size()) {
-    return FailedPrecondition("the name must be valid UTF-8, and neither empty nor root");
+absl::Status UserError(const YamlNode& user, int line, std::string_view cause) {
+  return FailedPrecondition("line {}: user {}: {}", line, QuoteForLog(user.key), cause);
+}
+
+absl::Status ReadUser(const YamlNode& entry, PasswordReader read_password, UsersFile& file,
+                      size_t& bytes) {
+  const std::string& name = entry.key;
+  if (name.empty() || name == kRoot) {
+    return UserError(entry, entry.line, "the name must be neither empty nor root");
   }
-  if (!fields.IsMap()) return FailedPrecondition("must be a map such as {{read: [/shop/]}}");
+  if (!entry.IsMap()) return UserError(entry, entry.line, "must be a map such as {read: [/shop/]}");
   UserDeclaration::User& user = *file.declared.add_users();
   user.set_name(name);
   user.set_no_password(true);
-  for (const auto& field : fields) {
-    if (field.first.Scalar() != "password-file") {
-      RETURN_IF_ERROR(ReadList(field.first.Scalar(), field.second, user, bytes));
+  for (const YamlNode& field : entry.items) {
+    if (field.key != "password-file") {
+      const absl::Status read = ReadList(field, user, bytes);
+      if (!read.ok()) return UserError(entry, field.line, Message(read));
       continue;
     }
-    if (field.second.Scalar().empty()) return FailedPrecondition("password-file must be a path");
+    if (!field.IsScalar() || field.text.empty()) {
+      return UserError(entry, field.line, "password-file must be a path");
+    }
     user.set_no_password(false);
-    const absl::StatusOr<PasswordFile> password = read_password(field.second.Scalar());
+    const absl::StatusOr<PasswordFile> password = read_password(field.text);
     if (password.ok()) file.passwords[name] = *password;
     file.password_error.Update(password.status());
   }
   return absl::OkStatus();
 }
 
-absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_password) {
+absl::StatusOr<UsersFile> ReadUsers(const YamlNode& map, PasswordReader read_password) {
   // An empty file is an error rather than "no users", because a failed write can leave one behind.
-  if (!map.IsMap() || map.size() > kDeclaredUsersMax) {
+  if (!map.IsMap() || map.items.size() > kDeclaredUsersMax) {
     return FailedPrecondition("must be a map of at most {} users, or {{}}", kDeclaredUsersMax);
   }
   UsersFile file;
-  std::set<std::string> names;
   size_t bytes = 0;
-  for (const auto& entry : map) {
-    const std::string name = entry.first.Scalar();
-    const bool is_new = names.insert(name).second;
-    const absl::Status read = is_new ? ReadUser(name, entry.second, read_password, file, bytes)
-                                     : FailedPrecondition("duplicate user name");
-    if (!read.ok()) return FailedPrecondition("user {}: {}", QuoteForLog(name), Message(read));
+  for (const YamlNode& entry : map.items) {
+    RETURN_IF_ERROR(ReadUser(entry, read_password, file, bytes));
   }
   file.digest = HexSha256(file.declared.SerializeAsString());
   for (const auto& [name, password] : file.passwords) {
@@ -105,17 +109,12 @@ absl::StatusOr<UsersFile> ReadUsers(const YAML::Node& map, PasswordReader read_p
 
 absl::StatusOr<UsersFile> ReadUsersFile(const Settings& settings, const Sources& sources) {
   ASSIGN_OR_RETURN(const std::string text, sources.read_file(settings.users_file));
-  if (text.size() > kDeclaredBytesMax) {
-    return FailedPrecondition("the file is larger than {} bytes", kDeclaredBytesMax);
-  }
+  const absl::StatusOr<YamlNode> map = LoadYaml(text, kDeclaredBytesMax);
+  if (!map.ok()) return FailedPrecondition(Message(map.status()));
   const auto read_password = [&](const std::string& path) {
     return ReadPasswordFile(path, settings.bcrypt_cost, sources);
   };
-  try {
-    return ReadUsers(YAML::Load(text), read_password);
-  } catch (const YAML::Exception& error) {
-    return FailedPrecondition("line {} is not valid YAML: {}", error.mark.line + 1, error.msg);
-  }
+  return ReadUsers(*map, read_password);
 }
 
 }  // namespace kv::auth

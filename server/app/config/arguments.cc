@@ -93,6 +93,20 @@ absl::Status UnknownArgument(const Flags& flags, std::string_view argument) {
                          SuggestFlag(flags, spelling.substr(dashes), "--"));
 }
 
+// Scripts override a flag by appending it, also --join, so the last value wins. But whoever repeats
+// one of kvd's own lists of names or prefixes expects the items to add up.
+absl::Status SetFlag(const Flag& flag, const Setting& given, Arguments& result) {
+  const auto [at, added] = result.settings.try_emplace(std::string(flag.name), given);
+  if (added || at->second.value == given.value) return absl::OkStatus();
+  if (flag.type == cli::Type::kList && flag.name != "join" && !IsEtcdFlag(flag, given.value)) {
+    return InvalidArgument("{} is given more than once; put all items in one comma-separated list",
+                           given.origin);
+  }
+  at->second = given;
+  result.warnings.push_back(given.origin + " is given more than once; using the last value");
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
@@ -141,8 +155,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
           std::ranges::count(arguments, *value) > 0) {
         return UnknownArgument(flags, *value);
       }
-      result.settings[std::string(flag->name)] = {.value = value.value_or("true"),
-                                                  .origin = origin};
+      RETURN_IF_ERROR(SetFlag(*flag, {.value = value.value_or("true"), .origin = origin}, result));
     }
   }
   return result;

@@ -361,7 +361,8 @@ absl::StatusOr<Settings> ReadSettingsFile(const Flags& flags, const ConfigSource
                                           std::vector<std::string>& warnings) {
   if (!named) return Settings();
   const absl::StatusOr<std::string> text = sources.read_file(named->value);
-  if (text.ok()) return ReadConfigFile(flags, named->value, *text, warnings);
+  if (text.ok())
+    return ReadConfigFile(flags, named->value, *text, sources.program == "etcd", warnings);
   return WithTagsOf(text.status(),
                     InvalidArgument("{}=\"{}\": cannot read the file: {}", named->origin,
                                     named->value, Message(text.status())));
@@ -672,6 +673,7 @@ absl::StatusOr<CommandLine> LoadConfig(const ConfigSources& sources) {
     return line;
   }
   line.dry_run = arguments.dry_run;
+  config.warnings = arguments.warnings;
   config.memory_limit_bytes = ReadCgroupLimits(sources.read_file).memory_bytes.value_or(0);
   RETURN_IF_ERROR(ApplySources(flags, sources, arguments.settings, config));
   RETURN_IF_ERROR(CheckBackup(sources, config));

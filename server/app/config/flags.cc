@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
-#include <yaml-cpp/yaml.h>
 
 #include <algorithm>
 #include <cstdint>
@@ -11,6 +10,7 @@
 
 #include "absl/strings/ascii.h"
 #include "base/status.h"
+#include "base/yaml.h"
 #include "server/raft/members.h"
 
 namespace kv {
@@ -82,24 +82,24 @@ FlagResult ReadLogRotation(std::string_view text, Config& config) {
   LogRotation& rotation = *config.logging.rotation;
   constexpr char kForm[] = R"(must be JSON such as {"maxsize": 100, "maxbackups": 5})";
   std::vector<std::string> ignored;
-  try {
-    const YAML::Node options = YAML::Load(std::string(text));  // The YAML parser also accepts JSON.
-    if (!options.IsMap()) return InvalidArgument(kForm);
-    for (const auto& option : options) {
-      const std::string key = absl::AsciiStrToLower(option.first.Scalar());
-      const std::string& value = option.second.Scalar();
-      if (value.empty() || value == "0" || value == "false") continue;
-      if (key == "maxsize") {
-        // Convert MiB to bytes, with a cap that prevents overflow.
-        rotation.file_bytes_max = std::min(option.second.as<uint64_t>(), uint64_t{1} << 30) << 20;
-      } else if (key == "maxbackups") {
-        rotation.old_files_max = std::min(option.second.as<uint64_t>(), rotation.old_files_max);
-      } else {
-        ignored.push_back(key);
-      }
+  const absl::StatusOr<YamlNode> options = LoadYaml(text);
+  if (!options.ok()) return InvalidArgument("{} ({})", kForm, Message(options.status()));
+  if (!options->IsMap()) return InvalidArgument(kForm);
+  for (const YamlNode& option : options->items) {
+    const std::string key = absl::AsciiStrToLower(option.key);
+    if (option.IsNull() || option.text == "0" || option.text == "false") continue;
+    if (key != "maxsize" && key != "maxbackups") {
+      ignored.push_back(key);
+      continue;
     }
-  } catch (const YAML::Exception&) {
-    return InvalidArgument(kForm);
+    const std::optional<uint64_t> number = ParseNumber<uint64_t>(option.text);
+    if (!number) return InvalidArgument(kForm);
+    if (key == "maxsize") {
+      // Convert MiB to bytes, with a cap that prevents overflow.
+      rotation.file_bytes_max = std::min(*number, uint64_t{1} << 30) << 20;
+    } else {
+      rotation.old_files_max = std::min(*number, rotation.old_files_max);
+    }
   }
   if (ignored.empty()) return absl::OkStatus();
   return Adjusted(fmt::format("only maxsize and maxbackups are supported; ignoring {}",
@@ -157,6 +157,13 @@ absl::Status ReadAutoCompactionMode(std::string_view text, Config& config) {
   config.auto_compaction_mode = text;
   return text == "periodic" || text == "revision" ? absl::OkStatus()
                                                   : InvalidArgument("must be periodic or revision");
+}
+
+absl::Status ReadRetention(std::string_view text, std::string& target) {
+  target = text;
+  if (text.empty() || ParseDecimal(text)) return absl::OkStatus();
+  if (ParseDuration(text) >= absl::ZeroDuration()) return absl::OkStatus();
+  return InvalidArgument("must be a duration such as 30m or 7d, or a number of hours or revisions");
 }
 
 // A tiny quota only causes a warning, because etcd accepts it and it is useful in tests.
@@ -219,6 +226,7 @@ constexpr bool kReloads = true;
 // NOLINTNEXTLINE(readability-function-size): a table.
 Flags UsedFlags(Config& config) {
   using enum cli::Type;
+  const absl::Duration millisecond = absl::Milliseconds(1);
   return {
       {"name", Into(config, ReadMemberName), "unique name of this member", "default", kMember},
       {"data-dir", Into(config.data_dir), "path to the data directory",
@@ -262,11 +270,13 @@ Flags UsedFlags(Config& config) {
       {"initial-cluster-state", Into(config, ReadInitialClusterState),
        "\"new\" to bootstrap a cluster, or \"existing\" to join one after \"kvctl member add\"",
        "new", kCluster},
-      {"heartbeat-interval", Into(config.node.replica.tick, ReadMilliseconds, 10000),
+      {"heartbeat-interval",
+       Into(config.node.replica.tick, ReadMilliseconds, 10000).OrDuration(millisecond),
        "time between leader heartbeats, in milliseconds; an idle leader may wait up to twice as "
        "long",
        "100", kConsensus},
-      {"election-timeout", Into(config.services.election_timeout, ReadMilliseconds, 50000),
+      {"election-timeout",
+       Into(config.services.election_timeout, ReadMilliseconds, 50000).OrDuration(millisecond),
        "time without a leader before an election starts, in milliseconds", "1000", kConsensus},
       {"leader-priority", Into(config, ReadLeaderPriority),
        "priority from 0 to 1000, or a list such as m1=2,m3=0; the healthy voter with the highest "
@@ -276,8 +286,8 @@ Flags UsedFlags(Config& config) {
        "poll briefly for work before sleeping; lowers latency at high request rates but uses more "
        "CPU",
        "true, unless there is a CPU limit or only one CPU", kLimits},
-      {"quota-backend-bytes", Into(config.services.quota_bytes, ReadStorageQuota),
-       "maximum size of the data in bytes; 0 means 40% of the disk", "0", kLimits, kReloads},
+      {"quota-backend-bytes", Into(config.services.quota_bytes, ReadStorageQuota).OrSize(),
+       "maximum size of the data, such as 2Gi; 0 means 40% of the disk", "0", kLimits, kReloads},
       {"quotas", Into(config.services.quotas, ReadDeclaredQuotas).As(cli::Type::kString),
        "per-prefix quotas in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",
        "none", kLimits, kReloads},
@@ -285,9 +295,11 @@ Flags UsedFlags(Config& config) {
        "show quota prefixes in metrics and \"kvctl status\" warnings even if authentication is "
        "enabled",
        "false", kLimits},
-      {"max-request-bytes", IntoClamped(config.services.request_bytes_max, 1024, 64 << 20, "bytes"),
+      {"max-request-bytes",
+       IntoClamped(config.services.request_bytes_max, 1024, 64 << 20, "bytes").OrSize(),
        "maximum size of a client request in bytes", "1572864", kLimits},
-      {"max-key-bytes", IntoClamped(config.services.key_bytes_max, 1024, 64 << 20, "bytes"),
+      {"max-key-bytes",
+       IntoClamped(config.services.key_bytes_max, 1024, 64 << 20, "bytes").OrSize(),
        "maximum size of a key in a put request, in bytes", "16384", kLimits},
       {"max-txn-ops", IntoClamped(config.services.txn_ops_max, 0, 1000000),
        "maximum number of operations in a transaction", "128", kLimits},
@@ -295,8 +307,8 @@ Flags UsedFlags(Config& config) {
        "how to interpret --auto-compaction-retention: periodic (as a time) or revision (as a "
        "number of revisions)",
        "periodic", kLimits},
-      {"auto-compaction-retention", Into(config.auto_compaction_retention),
-       "how much history to keep: a number of hours, a duration such as 30m, or a number of "
+      {"auto-compaction-retention", Into(config.auto_compaction_retention, ReadRetention),
+       "how much history to keep: a number of hours, a duration such as 7d, or a number of "
        "revisions; 0 keeps everything",
        "0", kLimits},
       {"compact-hash-check-time",
@@ -326,7 +338,7 @@ Flags UsedFlags(Config& config) {
        "how often to send progress notifications to idle watchers that request them", "10m",
        kLimits},
       {"memory-bytes",
-       IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes"),
+       IntoNumber(config.memory_bytes, uint64_t{32} << 20, uint64_t{1} << 40, "bytes").OrSize(),
        "memory for the Raft log, write buffers and caches, in bytes",
        "50% of the container's memory limit; without one, 12.5% of RAM, between 180 MiB and 2 GiB",
        kLimits},
@@ -472,10 +484,6 @@ absl::Status ReadAutoCompaction(Config& config) {
   const std::string settings =
       fmt::format("--auto-compaction-retention={} with --auto-compaction-mode={}", text,
                   config.auto_compaction_mode);
-  if (!number && !duration) {
-    return InvalidArgument("{}: must be a whole number of {}", settings,
-                           periodic ? "hours, or a duration such as 30m" : "revisions");
-  }
   if (periodic) {
     config.services.auto_compaction.period = number ? absl::Hours(*number) : *duration;
   } else if (number) {
@@ -501,7 +509,7 @@ Flags MakeFlags(Config& config) {
   flags.emplace_back("runtime-config-file", Binding(),
                      "YAML file with settings that are reloaded at runtime", "none", kOther);
   std::ranges::move(ForeignFlags(), std::back_inserter(flags));
-  // An unknown setting in a file or variable is ignored. Ignoring this one would hide the ConfigMap
+  // An unknown variable is ignored. Ignoring this one would hide the ConfigMap
   // that records that the cluster exists, so kvd could bootstrap an empty one.
   flags.emplace_back(kMarkerNameFlag, FlagSupport::kUnsupported, cli::Type::kString,
                      "use the ConfigMap <statefulset>-cluster; if yours has another name, copy it "

@@ -26,9 +26,18 @@ enum class FlagSupport {
 
 // Binds a flag to a Config field. `read` parses a value and stores it in that field.
 struct Binding {
-  std::function<FlagResult(std::string_view text)> read = nullptr;
+  FlagReader read = nullptr;
   cli::Type type = cli::Type::kString;
   Binding As(cli::Type other) const { return {read, other}; }
+  // For a number of bytes or of time units: also accepts 2Gi or 5s.
+  Binding OrSize() const {
+    return {[bytes = read](std::string_view text) { return ReadWithSizeUnit(text, bytes); }, type};
+  }
+  Binding OrDuration(absl::Duration unit) const {
+    return {
+        [=, count = read](std::string_view text) { return ReadWithTimeUnit(text, unit, count); },
+        type};
+  }
 };
 
 // Returns a binding that calls read(text, limits..., target). If `target` is a vector, the flag is
@@ -91,7 +100,7 @@ struct Flag : cli::Flag {
   decltype(Binding::read) apply;
   // Whether the flag is allowed in --runtime-config-file.
   bool reloadable = false;
-  // If true, a misspelling of this flag is an error instead of a warning, because kvd would run
+  // If true, a misspelling of this flag is an error even where etcd ignores it, or kvd would run
   // unprotected. It is not set for short names such as "cors", which resemble too many other words.
   bool for_security = false;
 };

@@ -9,7 +9,9 @@
 
 #include "absl/strings/ascii.h"
 #include "base/flags/flags.h"
+#include "base/log_limit.h"
 #include "base/status.h"
+#include "base/yaml.h"
 #include "server/app/config/values.h"
 
 namespace kv {
@@ -80,29 +82,22 @@ std::string UnknownVariable(const Flags& flags, std::string_view variable, std::
                          : fmt::format("did you mean {}?", EnvVariableName("KVD", nearest)));
 }
 
-// Reads a YAML file as etcd does, with case-insensitive keys, merge keys (<<), and nested sections
+// Reads a YAML file as etcd does, with case-insensitive keys and nested sections
 // for the TLS, socket and discovery settings.
 class FileReader {
  public:
-  FileReader(const Flags* flags, std::string path, std::vector<std::string>* warnings)
-      : flags_(flags), path_(std::move(path)), warnings_(warnings) {}
+  FileReader(const Flags* flags, std::string path, bool as_etcd, std::vector<std::string>* warnings)
+      : flags_(flags), path_(std::move(path)), as_etcd_(as_etcd), warnings_(warnings) {}
 
   // Reads all entries of `map`. `section` is the key that contains it, or empty at the top level.
-  absl::Status ReadMap(const YAML::Node& map, const std::string& section) {
-    for (const auto& entry : map) {
-      // Limit the entries, because YAML aliases can expand a small file without bound.
-      if (++entries_ > kEntriesMax) {
-        return InvalidArgument("{}: has more than {} keys", path_, kEntriesMax);
-      }
-      RETURN_IF_ERROR(ReadEntry(entry.first, entry.second, section));
-    }
+  absl::Status ReadMap(const YamlNode& map, const std::string& section) {
+    for (const YamlNode& entry : map.items) RETURN_IF_ERROR(ReadEntry(entry, section));
     return absl::OkStatus();
   }
 
   const Settings& settings() const { return settings_; }
 
  private:
-  static constexpr int kEntriesMax = 1000;
   static constexpr std::string_view kClientSection = "client-transport-security";
   static constexpr std::string_view kPeerSection = "peer-transport-security";
 
@@ -116,140 +111,148 @@ class FileReader {
     return peer ? "peer-" + name : name;
   }
 
-  std::string Where(const YAML::Node& node) const {
-    return fmt::format("{}:{}", path_, node.Mark().line + 1);
+  // Whether a file that was written for etcd may have this key, although it is not a flag.
+  static bool IsOnlyInEtcdFile(std::string_view name, std::string_view section) {
+    static constexpr std::string_view kAtTop[] = {"enable-v2-discovery", "set-member-localaddr",
+                                                  "grpc-additional-server-options",
+                                                  "wait-cluster-ready-timeout"};
+    if (section.empty()) return std::ranges::count(kAtTop, WithoutExperimental(name)) > 0;
+    return section == "discovery-config" || name == "ca-file" ||
+           name == "skip-client-san-verification";
   }
 
-  absl::Status ReadEntry(const YAML::Node& key, const YAML::Node& value,
-                         const std::string& section) {
-    const std::string name = absl::AsciiStrToLower(key.Scalar());
-    if (value.IsNull()) {
-      // Reject a line such as "client-cert-auth:true", which yaml-cpp reads as a bare key.
-      if (name.find_first_of(":= ") == std::string::npos) return absl::OkStatus();
-      return InvalidArgument(Where(key) +
+  std::string Where(const YamlNode& node) const { return fmt::format("{}:{}", path_, node.line); }
+
+  absl::Status ReadEntry(const YamlNode& entry, const std::string& section) {
+    const std::string name = absl::AsciiStrToLower(entry.key);
+    // Don't quote a key such as "discovery-password=x", which includes its value.
+    if (name.find_first_of(":= ") != std::string::npos) {
+      return InvalidArgument(Where(entry) +
                              ": must have the form \"flag: value\", with a space after the colon");
     }
-    if (name == "<<" && value.IsSequence()) {
-      // In a YAML merge, the first map takes precedence. Later keys overwrite earlier ones here, so
-      // read the maps in reverse.
-      for (size_t i = value.size(); i-- > 0;) RETURN_IF_ERROR(ReadSection(key, value[i], section));
-      return absl::OkStatus();
-    }
-    if (name == "<<" || (section == "discovery-config" && value.IsMap())) {
-      return ReadSection(key, value, section);
-    }
+    if (section == "discovery-config" && entry.IsMap()) return ReadMap(entry, section);
     if (name == kClientSection || name == kPeerSection || name == "socket-options" ||
         name == "discovery-config") {
-      return ReadSection(key, value, name);
-    }
-    // etcd also accepts these Go field names as keys, but kvd does not. They restrict access, so
-    // reject them instead of ignoring them like other unknown keys.
-    if (name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist") {
-      return InvalidArgument("{}: the key \"{}\" is not supported; use the flags of kvd --help-all",
-                             Where(key), key.Scalar());
+      if (entry.IsMap() || entry.IsNull()) return ReadMap(entry, name);
+      return InvalidArgument("{}: the key \"{}\" must be a map", Where(entry), entry.key);
     }
     const std::string flag_name = FlagOf(name, section);
     const Flag* flag = FindFlag(*flags_, flag_name);
-    const bool is_set = !value.IsScalar() || !value.Scalar().empty();
-    if (flag == nullptr && is_set) RETURN_IF_ERROR(CheckUnknownKey(key, name, section));
-    if (flag == nullptr || NamesFile(*flag)) {
-      warnings_->push_back(
-          fmt::format("{}: the unknown key \"{}\" is ignored; {}see kvd --help-all", Where(key),
-                      name, flag ? "" : SuggestFlag(*flags_, flag_name, "")));
-      return absl::OkStatus();
-    }
-    ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, key, value));
+    if (flag == nullptr || NamesFile(*flag)) return ReadUnknownKey(entry, name, section);
+    ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, entry));
     if (text.empty()) return absl::OkStatus();
     // If several keys set the same flag, follow etcd 3.7: a key in a nested section wins over the
     // flag's current name, which wins over a deprecated name.
     const bool in_section = !section.empty() && !name.starts_with("peer-");
     const int name_rank = flag_name == flag->name ? 1 : 0;
     const int rank = in_section ? 2 : name_rank;
-    Put(*flag, {std::move(text), fmt::format("{}: {}", Where(key), name)}, rank);
-    return absl::OkStatus();
+    return Put(*flag, {std::move(text), fmt::format("{}: {}", Where(entry), name)}, rank);
   }
 
-  // Fails if an unknown key looks like a misspelled security setting.
-  absl::Status CheckUnknownKey(const YAML::Node& key, std::string name,
-                               std::string_view section) const {
+  absl::Status ReadUnknownKey(const YamlNode& entry, const std::string& name,
+                              std::string_view section) {
+    const std::string key = fmt::format("{}: the key {}", Where(entry), QuoteForLog(entry.key));
+    // etcd also accepts these Go field names as keys. They restrict access, so never ignore them.
+    const bool restricts =
+        name == "clienttlsinfo" || name == "peertlsinfo" || name == "hostwhitelist";
+    if (restricts && !entry.IsNull()) {
+      return InvalidArgument("{} is not supported; use the flags of kvd --help-all", key);
+    }
+    const std::string flag_name = FlagOf(name, section);
+    const bool names_file = FindFlag(*flags_, flag_name) != nullptr;
+    const std::string suggestion = names_file ? "" : SuggestFlag(*flags_, flag_name, "");
+    const bool is_tolerated = as_etcd_ || IsOnlyInEtcdFile(name, section);
+    if (is_tolerated && entry.IsNull()) return absl::OkStatus();
+    const bool is_set = !entry.IsScalar() || !entry.text.empty();
+    if (const std::string_view meant = MeantSecurityKey(name, section); is_set && !meant.empty()) {
+      return RejectMisspelled(key, meant);
+    }
+    if (is_tolerated) {
+      warnings_->push_back(fmt::format("{}: the unknown key {} is ignored; {}see kvd --help-all",
+                                       Where(entry), QuoteForLog(name), suggestion));
+      return absl::OkStatus();
+    }
+    if (names_file) return InvalidArgument("{} cannot be set in a file; use --{}", key, flag_name);
+    return InvalidArgument("{} is unknown; {}see kvd --help-all", key, suggestion);
+  }
+
+  // Returns the security setting that an unknown key is a misspelling of, or "".
+  std::string_view MeantSecurityKey(std::string name, std::string_view section) const {
     std::ranges::replace(name, '_', '-');
-    std::string_view meant = MisspelledSecurityFlag(*flags_, FlagOf(name, section));
-    // Also check for misspellings of the security keys that exist only in YAML.
     static constexpr std::string_view kOnlyInFile[] = {kClientSection, kPeerSection, "allowed-cn",
                                                        "allowed-hostname"};
     for (const std::string_view known : kOnlyInFile) {
-      if (IsMisspelled(name, known)) meant = known;
+      if (IsMisspelled(name, known)) return known;
     }
-    if (meant.empty()) return absl::OkStatus();
-    return RejectMisspelled(fmt::format("{}: the key \"{}\"", Where(key), key.Scalar()), meant);
-  }
-
-  absl::Status ReadSection(const YAML::Node& key, const YAML::Node& value,
-                           const std::string& section) {
-    if (value.IsMap()) return ReadMap(value, section);
-    return InvalidArgument("{}: the key \"{}\" must be a map", Where(key), key.Scalar());
+    return MisspelledSecurityFlag(*flags_, FlagOf(name, section));
   }
 
   // Converts a YAML value to its command-line text. Lists are joined with commas.
-  absl::StatusOr<std::string> ReadValue(const Flag& flag, const YAML::Node& key,
-                                        const YAML::Node& value) const {
+  absl::StatusOr<std::string> ReadValue(const Flag& flag, const YamlNode& value) const {
     using enum cli::Type;
+    const bool is_quotas = flag.name == "quotas";  // The value of this flag is YAML itself.
+    if (value.IsNull()) {
+      // An unset template variable leaves no value, which could turn authentication off.
+      if (!value.text.empty() || is_quotas || IsEtcdFlag(flag, "")) return "";
+      return InvalidArgument("{}: the key \"{}\" has no value; set it, or remove the line",
+                             Where(value), value.key);
+    }
     if (value.IsScalar()) {
       if (bool on = false; (flag.type == kBool || flag.type == kOptional) &&
-                           YAML::convert<bool>::decode(value, on)) {
+                           YAML::convert<bool>::decode(YAML::Node(value.text), on)) {
         return on ? "true" : "false";  // YAML also accepts yes, no, on and off.
       }
-      const std::optional<int64_t> number = ParseInteger(value.Scalar());
+      const std::optional<int64_t> number = ParseInteger(value.text);
       // As in etcd, a duration without a unit is in nanoseconds.
-      return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.Scalar();
+      return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.text;
     }
-    if (flag.name == "quotas") {  // The value of this flag is YAML itself.
-      YAML::Node one_line = value;
-      one_line.SetStyle(YAML::EmitterStyle::Flow);
-      return YAML::Dump(one_line);
-    }
-    if (!value.IsSequence() || flag.type != kList) {
+    if (is_quotas) return JsonOf(value);
+    if (!value.IsList() || flag.type != kList) {
       std::string_view expected = "one value";
       if (flag.type == kList) expected = "one value or a list of them";
       if (flag.type == kBool) expected = "true or false";
-      return InvalidArgument("{}: the key \"{}\" must be {}, not {}", Where(key), key.Scalar(),
+      return InvalidArgument("{}: the key \"{}\" must be {}, not {}", Where(value), value.key,
                              expected, value.IsMap() ? "a map" : "a list");
     }
     std::string text;
-    for (const YAML::Node& item : value) {
+    for (const YamlNode& item : value.items) {
       if (!item.IsScalar()) {
         return InvalidArgument("{}: the key \"{}\" must be a list of plain values", Where(item),
-                               key.Scalar());
+                               value.key);
       }
-      // Reject a comma in an allowlist item, because the item would later be split into two names.
-      const bool is_allowlist = flag.name.find("-allowed-") != std::string_view::npos;
-      if (is_allowlist && (item.Scalar().empty() || item.Scalar().find(',') != std::string::npos)) {
+      // Reject a comma in a name or prefix, because the item would later be split into two.
+      const bool is_exact =
+          flag.name.find("-allowed-") != std::string_view::npos || flag.name == "audit-prefix";
+      if (is_exact && (item.text.empty() || item.text.find(',') != std::string::npos)) {
         return InvalidArgument("{}: a name in the list \"{}\" must not be empty or contain a comma",
-                               Where(item), key.Scalar());
+                               Where(item), value.key);
       }
-      text += (text.empty() ? "" : ",") + item.Scalar();
+      text += (text.empty() ? "" : ",") + item.text;
     }
     return text;
   }
 
-  // Stores a setting. If two keys set the same flag, the higher rank wins, or the later key on a
-  // tie.
-  void Put(const Flag& flag, Setting given, int rank) {
+  // Stores a setting. If two keys give a flag different values, the higher rank wins.
+  absl::Status Put(const Flag& flag, Setting given, int rank) {
     const auto [at, added] = settings_.try_emplace(std::string(flag.name), given);
+    const bool differs = !added && given.value != at->second.value;
     int& best = ranks_[flag.name];
+    if (differs && rank == best) {
+      return InvalidArgument("{} sets the same flag as {}; remove one of them", given.origin,
+                             at->second.origin);
+    }
     if (rank >= best) std::swap(at->second, given);  // `given` now holds the losing setting.
     best = std::max(best, rank);
-    if (!added && given.value != at->second.value) {
-      warnings_->push_back(Overridden(given, at->second));
-    }
+    if (differs) warnings_->push_back(Overridden(given, at->second));
+    return absl::OkStatus();
   }
 
   const Flags* const flags_;
   const std::string path_;
+  const bool as_etcd_;
   std::vector<std::string>* const warnings_;
   Settings settings_;
   std::map<std::string_view, int> ranks_;
-  int entries_ = 0;
 };
 
 }  // namespace
@@ -285,6 +288,13 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
       if (const std::string_view meant = MisspelledSecurityFlag(flags, name); !meant.empty()) {
         return RejectMisspelled(variable, EnvVariableName(prefix, meant));
       }
+      // A short name such as KVD_HOME resembles a setting by chance.
+      constexpr size_t kDistinctiveLength = 8;
+      const std::string_view nearest = NearestFlag(flags, name);
+      if (prefix == "KVD" && nearest.size() >= kDistinctiveLength && IsMisspelled(name, nearest)) {
+        return InvalidArgument("{} is unknown; did you mean {}? Correct the name or remove it",
+                               variable, EnvVariableName(prefix, nearest));
+      }
       warnings.push_back(UnknownVariable(flags, variable, name));
     }
   }
@@ -292,18 +302,15 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
 }
 
 absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
-                                        const std::string& text,
+                                        const std::string& text, bool as_etcd,
                                         std::vector<std::string>& warnings) {
-  FileReader reader(&flags, path, &warnings);
-  try {
-    const YAML::Node root = YAML::Load(text);
-    if (!root.IsNull() && !root.IsMap()) {
-      return InvalidArgument("{}: must contain lines of the form \"flag: value\"", path);
-    }
-    RETURN_IF_ERROR(reader.ReadMap(root, ""));
-  } catch (const YAML::Exception& error) {
-    return InvalidArgument("{}:{}: not valid YAML: {}", path, error.mark.line + 1, error.msg);
+  const absl::StatusOr<YamlNode> root = LoadYaml(text);
+  if (!root.ok()) return InvalidArgument("{}: {}", path, Message(root.status()));
+  if (!root->IsNull() && !root->IsMap()) {
+    return InvalidArgument("{}: must contain lines of the form \"flag: value\"", path);
   }
+  FileReader reader(&flags, path, as_etcd, &warnings);
+  RETURN_IF_ERROR(reader.ReadMap(*root, ""));
   return reader.settings();
 }
 

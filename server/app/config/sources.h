@@ -28,17 +28,18 @@ std::string Overridden(const Setting& loser, const Setting& winner);
 std::string SuggestFlag(const Flags& flags, std::string_view name, std::string_view prefix);
 
 // Reads the variables that begin with `prefix` and "_". An empty variable counts as not set. Adds
-// warnings about variables that look like settings but are not. Fails for a misspelled security
-// setting.
+// warnings about variables that look like settings but are not. Other programs share the
+// environment, so it fails only for a misspelled KVD_ setting or security setting.
 absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& environment,
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings);
 
-// Parses the YAML in `text`. `path` is only used in messages. An empty value counts as not set, so
-// that etcd's sample config file works. Unknown and repeated keys, which etcd accepts, become
-// warnings. A misspelled security setting is an error.
+// Parses the YAML in `text`. `path` is only used in messages. The values "" and null count as not
+// set, and so does an omitted value for one of etcd's flags, as in etcd's sample file. An unknown
+// key is an error, unless etcd has it. With `as_etcd` it only causes a warning, unless it is a
+// misspelled security setting.
 absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
-                                        const std::string& text,
+                                        const std::string& text, bool as_etcd,
                                         std::vector<std::string>& warnings);
 
 }  // namespace kv

@@ -1,17 +1,18 @@
 #include "server/app/config/values.h"
 
 #include <arpa/inet.h>
-#include <yaml-cpp/yaml.h>
 
 #include <algorithm>
 #include <array>
 #include <cctype>
+#include <cerrno>
 #include <cmath>
 #include <cstdlib>
 #include <set>
 
 #include "base/byte_size.h"
 #include "base/status.h"
+#include "base/yaml.h"
 #include "server/kv/quota_commands.h"
 
 namespace kv {
@@ -25,11 +26,11 @@ bool IsIp(const std::string& host) {
          inet_pton(AF_INET6, host.substr(0, host.find('%')).c_str(), address.data()) == 1;
 }
 
-absl::Status ReadQuotaLimits(const YAML::Node& limits, Quota& quota) {
+absl::Status ReadQuotaLimits(const YamlNode& limits, Quota& quota) {
   if (!limits.IsMap()) return InvalidArgument("must be a map such as {bytes: 1GiB}");
-  for (const auto& entry : limits) {
-    const std::string name = entry.first.Scalar();
-    const std::string text = entry.second.Scalar();
+  for (const YamlNode& entry : limits.items) {
+    const std::string& name = entry.key;
+    const std::string& text = entry.text;
     const bool is_size = name == "bytes";
     if (!is_size && name != "keys" && name != "writes-per-second") {
       return InvalidArgument("\"{}\" must be bytes, keys or writes-per-second", name);
@@ -55,7 +56,7 @@ std::optional<int64_t> ParseDecimal(std::string_view text) {
   if (text.empty() || text.find_first_not_of("0123456789") != std::string_view::npos) {
     return std::nullopt;
   }
-  return std::strtoll(std::string(text).c_str(), nullptr, 10);
+  return ParseNumber<int64_t>(text);
 }
 
 std::optional<int64_t> ParseInteger(std::string_view text) {
@@ -73,8 +74,14 @@ std::optional<int64_t> ParseInteger(std::string_view text) {
   if (prefix == "0o" || prefix == "0O") base = 8;
   if (base != 0) number.erase(sign_length + 1, 1);
   char* end = nullptr;
+  errno = 0;
   const int64_t whole = std::strtoll(number.c_str(), &end, base);
-  if (end == number.c_str() + number.size()) return whole;
+  if (end == number.c_str() + number.size()) {
+    if (errno != ERANGE) return whole;
+    errno = 0;
+    const bool fits_unsigned = whole > 0 && std::strtoull(number.c_str(), nullptr, base) > 0;
+    return fits_unsigned && errno == 0 ? std::optional(whole) : std::nullopt;
+  }
   // Fall back to floating point, because Helm and others write large integers as 8.589934592e+09.
   const double real = std::strtod(number.c_str(), &end);
   if (base != 0 || end != number.c_str() + number.size() || real != std::trunc(real) ||
@@ -82,6 +89,24 @@ std::optional<int64_t> ParseInteger(std::string_view text) {
     return std::nullopt;
   }
   return static_cast<int64_t>(real);
+}
+
+FlagResult ReadWithSizeUnit(std::string_view text, const FlagReader& read_bytes) {
+  const std::optional<int64_t> bytes = ParseInteger(text) ? std::nullopt : ParseBytes(text);
+  FlagResult result = read_bytes(bytes ? std::to_string(*bytes) : std::string(text));
+  if (result.status.ok() || bytes || ParseInteger(text)) return result;
+  return InvalidArgument("must be a number of bytes, or a size such as 512Mi or 2GB");
+}
+
+FlagResult ReadWithTimeUnit(std::string_view text, absl::Duration unit,
+                            const FlagReader& read_count) {
+  if (ParseInteger(text)) return read_count(text);
+  const std::optional<absl::Duration> duration = ParseDuration(text);
+  if (duration && *duration % unit == absl::ZeroDuration()) {
+    return read_count(std::to_string(*duration / unit));
+  }
+  return InvalidArgument("must be a duration such as 5s in steps of {}, or a number of such steps",
+                         absl::FormatDuration(unit));
 }
 
 absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target) {
@@ -173,19 +198,17 @@ absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::D
 
 absl::Status ReadDeclaredQuotas(std::string_view text, std::vector<Quota>& target) {
   target.clear();
-  try {
-    const YAML::Node map = YAML::Load(std::string(text));
-    if (!map.IsNull() && !map.IsMap()) {
-      return InvalidArgument("must be a map such as {/shop/: {bytes: 1GiB}}");
-    }
-    if (map.size() > kQuotasMax) return InvalidArgument("must have at most {} quotas", kQuotasMax);
-    for (const auto& entry : map) {
-      Quota& quota = target.emplace_back(Quota{.prefix = entry.first.Scalar()});
-      const absl::Status read = ReadQuotaLimits(entry.second, quota);
-      if (!read.ok()) return InvalidArgument("quota for {}: {}", quota.prefix, Message(read));
-    }
-  } catch (const YAML::Exception& error) {
-    return InvalidArgument("not valid YAML: {}", error.msg);
+  ASSIGN_OR_RETURN(const YamlNode map, LoadYaml(text));
+  if (!map.IsNull() && !map.IsMap()) {
+    return InvalidArgument("must be a map such as {/shop/: {bytes: 1GiB}}");
+  }
+  if (map.items.size() > kQuotasMax) {
+    return InvalidArgument("must have at most {} quotas", kQuotasMax);
+  }
+  for (const YamlNode& entry : map.items) {
+    Quota& quota = target.emplace_back(Quota{.prefix = entry.key});
+    const absl::Status read = ReadQuotaLimits(entry, quota);
+    if (!read.ok()) return InvalidArgument("quota for {}: {}", quota.prefix, Message(read));
   }
   std::ranges::sort(target, {}, &Quota::prefix);
   // After sorting, any overlap shows up as a prefix directly followed by a longer form of itself.

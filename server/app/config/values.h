@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -32,7 +33,7 @@ struct FlagResult {
 inline FlagResult Adjusted(std::string how) { return {absl::OkStatus(), std::move(how)}; }
 
 // Parses an integer in Go or YAML syntax: 1000, +1000, 1_000, 0x3e8, 0o1750, 01750, 0b1 or 1e3.
-// Values that don't fit in 64 bits saturate.
+// Values from 2^63 to 2^64 - 1 saturate, because etcd accepts them for its unsigned flags.
 std::optional<int64_t> ParseInteger(std::string_view text);
 // Reads digits only. A leading zero does not mean octal.
 std::optional<int64_t> ParseDecimal(std::string_view text);
@@ -62,10 +63,17 @@ FlagResult ReadClampedNumber(std::string_view text, Number low, Number high, std
       fmt::format("outside the supported range of {} to {}; using {}", low, high, target));
 }
 
+using FlagReader = std::function<FlagResult(std::string_view text)>;
+// These let a reader of plain numbers accept a size such as 2Gi, or a duration that is a multiple
+// of `unit`. A plain number is passed on unchanged, so it means what it does in etcd.
+FlagResult ReadWithSizeUnit(std::string_view text, const FlagReader& read_bytes);
+FlagResult ReadWithTimeUnit(std::string_view text, absl::Duration unit,
+                            const FlagReader& read_count);
+
 absl::Status ReadMilliseconds(std::string_view text, int64_t high, absl::Duration& target);
 // Reads a duration from `low` to one year.
 absl::Status ReadDuration(std::string_view text, absl::Duration low, absl::Duration& target);
-// Like ReadDuration, but also accepts days such as 7d, and has no upper limit.
+// Like ReadDuration, but without an upper limit.
 absl::Status ReadLongDuration(std::string_view text, absl::Duration low, absl::Duration& target);
 // Like ReadDuration, but clamps to [low, one year] with a warning. A zero or negative duration that
 // is out of range leaves `target` unchanged.

@@ -201,7 +201,9 @@ def test_an_invalid_file_changes_nothing_and_fails_no_start(new_cluster):
         "shop: {read: /a/}": "must be a list",
         "shop: {roles: [admin]}": "roles may contain only",
         "shop: {password: x}": "expected password-file",
-        "{shop: {}, shop: {}}": "duplicate user name",
+        "{shop: {}, shop: {}}": 'duplicate key "shop"',
+        "shop:\n  read: [/a/]\n  read: [/b/]": 'line 3: duplicate key "read"',
+        "shop:\n  read: [/a/]\n  readwrite:": "line 3: user .shop.: readwrite must be a list",
     }.items():
         replace(root.member.folder / "users", text)
         root.member.await_log(error)

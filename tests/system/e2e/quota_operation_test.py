@@ -38,7 +38,7 @@ def test_set_changes_only_the_given_limits_and_warns_about_history(new_cluster):
         advice = cluster.kvctl("quota", "set", "/a/", "--bytes", text).stderr
         (listed,) = json.loads(cluster.kvctl("quota", "list", "-w", "json").stdout)["quotas"]
         assert int(listed["quota"]["bytes"]) == size
-    for flags in [], *([f"--bytes={text}"] for text in ("", "-1", "1.5G", "1m", "1Gx", "9999999TiB")):
+    for flags in [], *([f"--bytes={text}"] for text in ("", "-1", "1.5", "1m", "1Gx", "9999999TiB")):
         assert cluster.kvctl("quota", "set", "/a/", *flags, check=False).returncode == 128, flags
     for _ in range(2):
         cluster.kvctl("put", "/a/k", "x" * 32)
@@ -114,7 +114,7 @@ def test_wrong_declarations_stop_the_start(folder):
     for text, error in {
         "[/a/]": "must be a map such as {/shop/",
         "{/a/: 5}": "quota for /a/: must be a map",
-        "&loop {/a/: *loop}": 'quota for /a/: "/a/" must be bytes, keys or',
+        "{/a/: {key: 1}}": 'quota for /a/: "key" must be bytes, keys or',
         "{/a/: {bytes: lots}}": "quota for /a/: bytes must be a whole number",
         "{/a/: {keys: -1}}": "quota for /a/: keys must be a whole number",
         "{'': {keys: 1}}": "quota for : ",

@@ -296,6 +296,15 @@ TEST_CASE("valid settings") {
       {{"--quota-backend-bytes", "-1"}, {}, "", "quota", "-1"},
       {{"--quota-backend-bytes=-1"}, {}, "", "quota", "-1"},
       {{"--max-txn-ops=1024"}, {}, "", "ops", "1024"},
+      // Units. A plain number means what it does in etcd.
+      {file, {}, "quota-backend-bytes: 2Gi", "quota", "2147483648"},
+      {{"--quota-backend-bytes=1.5GB"}, {}, "", "quota", "1500000000"},
+      {{"--quota-backend-bytes=010"}, {}, "", "quota", "8"},
+      {{}, {{"KVD_MAX_REQUEST_BYTES", "2MiB"}}, "", "request", "2097152"},
+      {file, {}, "auto-compaction-retention: 7d", "compaction", "168h 0"},
+      {file, {}, "heartbeat-interval: 50ms\nelection-timeout: 1.5s", "ticks", "30"},
+      {{"--auth-token-ttl=1d"}, {}, "", "users", "10 86400000 simple"},
+      {{"--grpc-keepalive-interval=1d"}, {}, "", "ping", "86400000"},
       {{}, {}, "", "compaction", "0s 0"},
       {{"--auto-compaction-retention=8"}, {}, "", "compaction", "8h 0"},
       {{"--auto-compaction-retention=90m"}, {}, "", "compaction", "1h30m 0"},
@@ -318,10 +327,10 @@ TEST_CASE("valid settings") {
       {{}, {{"KVD_HEARTBEAT_INTERVAL", "50"}}, "", "heartbeat", "50"},
       // Variables that look like settings but are not.
       {{},
-       {{"KVD_QUOTA_BACKEND_BYTE", "5"}},
+       {{"KVD_QUOTA_BACKEND_SIZE", "5"}},
        "",
        "warnings",
-       "KVD_QUOTA_BACKEND_BYTE is ignored, because kvd has no such setting; did you mean "
+       "KVD_QUOTA_BACKEND_SIZE is ignored, because kvd has no such setting; did you mean "
        "KVD_QUOTA_BACKEND_BYTES?"},
       {{},
        {{"KVD_ZZZZZZZZZZZ", "5"}},
@@ -726,10 +735,11 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--heartbeat-interval=\"0\": must be a whole number of milliseconds from 1 to 10000; "
        "correct it, or remove it to use the default (100)"},
-      {{"--heartbeat-interval=100ms"},
+      {{"--heartbeat-interval=1.5ms"},
        {},
        "",
-       "--heartbeat-interval=\"100ms\": must be a whole number of milliseconds from 1 to 10000; "
+       "--heartbeat-interval=\"1.5ms\": must be a duration such as 5s in steps of 1ms, or a number "
+       "of such steps; "
        "correct it, or remove it to use the default (100)"},
       {{"--election-timeout=50001"},
        {},
@@ -741,11 +751,11 @@ TEST_CASE("errors name the setting, the allowed values and the next step") {
        "",
        "--election-timeout=499 must be at least 5 times --heartbeat-interval=100; raise the "
        "timeout to 500 or more, or lower the interval"},
-      {{"--quota-backend-bytes=2GB"},
+      {{"--quota-backend-bytes=2g"},
        {},
        "",
-       "--quota-backend-bytes=\"2GB\": must be a whole number of bytes from -9223372036854775808 "
-       "to 9223372036854775807; correct it, or remove it to use the default (0)"},
+       "--quota-backend-bytes=\"2g\": must be a number of bytes, or a size such as 512Mi or "
+       "2GB; correct it, or remove it to use the default (0)"},
       {{"--max-request-bytes=20000000", "--memory-bytes=268435456"},
        {},
        "",
@@ -1112,16 +1122,9 @@ TEST_CASE("the file is read as etcd reads it") {
   check("enable-grpc-gateway: no\nforce-new-cluster: off\nproxy: off", "json", "false  ");
   check("Name: a", "name", "a");
   check(R"({"name": "a"})", "name", "a");
-  check("name: a\nname: b", "name", "b");
-  check("name: a\nname: b", "warnings",
-        "kvd.yaml:1: name is ignored, because kvd.yaml:2: name overrides it");
-  check("election-timeut: 5", "warnings",
-        "kvd.yaml:1: the unknown key \"election-timeut\" is ignored; did you mean "
-        "election-timeout? see kvd --help-all");
   check("peer-transport-security: {ca-file: c}", "warnings",
         "kvd.yaml:1: the unknown key \"ca-file\" is ignored; did you mean peer-trusted-ca-file? "
         "see kvd --help-all");
-  check("cert-fil: ''", "name", "default");
   check("socket-options: {reuse-port: true}", "warnings",
         "kvd.yaml:1: reuse-port is ignored: kvd never shares a port");
   check("experimental-snapshot-catch-up-entries: 5\ngrpc-additional-server-options: []", "name",
@@ -1141,9 +1144,10 @@ TEST_CASE("the file is read as etcd reads it") {
                   "warnings",
                   "kvd uses --name together with kvd.yaml; etcd would use only the file"}});
 
-  for (const char* file : {"discovery-config: {token: t}",
-                           "discovery-config: {client: {endpoints: [a]}}", "force-new-cluster: yes",
-                           "ClientTLSInfo: {CRLFile: x}", "&a {<<: *a}", "shutdown-delay: 5"}) {
+  for (const char* file :
+       {"discovery-config: {token: t}", "discovery-config: {client: {endpoints: [a]}}",
+        "force-new-cluster: yes", "ClientTLSInfo: {CRLFile: x}", "&a {<<: *a}", "shutdown-delay: 5",
+        "name: a\nname: b", "election-timeut: 5", "cert-fil: ''", "config-file: other.yaml"}) {
     INFO(file);
     CHECK(Error(Load({"--config-file=kvd.yaml"}, {}, file)).starts_with("kvd.yaml:"));
   }
@@ -1538,7 +1542,8 @@ TEST_CASE("a last line without a colon and a space is refused, not ignored") {
   for (const std::string last : {"client-cert-auth:true", "client-cert-auth=true", "join a,b,c"}) {
     const std::string error =
         Error(Load({"--config-file=kvd.yaml"}, {}, "name: a\n" + last + "\n"));
-    CHECK(error.starts_with("kvd.yaml:2: must have the form"));
+    CHECK((error.starts_with("kvd.yaml:2: ") || error.starts_with("kvd.yaml: line 2: ")));
+    CHECK(error.find("with a space after the colon") != std::string::npos);
   }
 }
 

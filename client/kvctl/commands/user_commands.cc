@@ -1,9 +1,11 @@
 // The commands `kvctl auth`, `kvctl user`, `kvctl role` and `kvctl hash-password`.
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include <iostream>
 
 #include "absl/strings/ascii.h"
+#include "base/new_password.h"
 #include "base/principal.h"
 #include "base/text.h"
 #include "client/auth_methods.h"
@@ -11,6 +13,7 @@
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/commands/single_key.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
@@ -22,10 +25,13 @@ Outcome ChangeUsers(const Arguments& arguments, const Method& method,
                     const typename Method::Request& request, const std::string& text) {
   bool has_password = false;
   if constexpr (requires { request.password(); }) has_password = !request.password().empty();
-  return CallAndShow(Session::Open(arguments, has_password), method, request,
-                     [&](const auto& response) {
-                       return Change{.response = response, .text = text + "\n", .has_fields = true};
-                     });
+  ASSIGN_OR_RETURN(const Session session, Session::Open(arguments, has_password));
+  if constexpr (requires { request.perm(); }) {
+    RETURN_IF_ERROR(CheckNotPattern(session, {request.perm().key(), request.perm().range_end()}));
+  }
+  return CallAndShow(session, method, request, [&](const auto& response) {
+    return Change{.response = response, .text = text + "\n", .has_fields = true};
+  });
 }
 
 Outcome EnableAuth(const Arguments& arguments) {
@@ -82,11 +88,30 @@ struct PasswordArguments : Arguments {
                           "prompt for the password; if false, read it from standard input", "true");
 };
 
+absl::Status CheckNewPassword(std::string_view password) {
+  const char* const flaw = FlawOfNewPassword(password);
+  if (flaw == nullptr || CalledAsEtcd()) return absl::OkStatus();
+  return InvalidArgument(
+      "the new password {}; give it as a single line of UTF-8 without a byte order mark", flaw);
+}
+
+// Reads a file or pipe in the way that --password-file later will, and one line from a terminal.
+std::string PasswordFromInput() {
+  constexpr size_t kInputBytesMax = 4096;
+  std::string text;
+  if (CalledAsEtcd() || isatty(STDIN_FILENO) != 0) {
+    std::getline(std::cin, text);
+  } else {
+    text.resize(kInputBytesMax);
+    std::cin.read(text.data(), std::ssize(text));
+    text.resize(static_cast<size_t>(std::cin.gcount()));
+  }
+  return WithoutLineEnd(std::move(text));
+}
+
 absl::StatusOr<std::string> ReadNewPassword(const PasswordArguments& arguments) {
   if (!arguments.interactive) {
-    std::string line;
-    std::getline(std::cin, line);
-    line = WithoutLineEnd(std::move(line));
+    std::string line = PasswordFromInput();
     if (line.empty()) return InvalidArgument("standard input contains no password");
     return line;
   }
@@ -108,6 +133,7 @@ Outcome PrintPasswordHash(const PasswordArguments& arguments) {
   constexpr size_t kBytesMax = 72;  // bcrypt ignores all bytes after this limit or after a NUL.
   DisableCoreFiles();
   ASSIGN_OR_RETURN(const std::string password, ReadNewPassword(arguments));
+  RETURN_IF_ERROR(CheckNewPassword(password));
   if (password.size() > kBytesMax || password.find('\0') != password.npos) {
     return InvalidArgument("the password must be at most {} bytes long and must not contain NUL",
                            kBytesMax);
@@ -196,6 +222,7 @@ Outcome CreateUserWithRoles(const UserAddArguments& arguments,
   permission.set_permtype(authpb::Permission::READWRITE);
   bool has_role = false;
   if (!prefix.empty()) {
+    RETURN_IF_ERROR(CheckNotPattern(session, kvd::KeyRange::Prefix(prefix)));
     ASSIGN_OR_RETURN(has_role, CanReuseRole(session, name, permission));
   }
   const auto user = session.Call(client::kUserAdd, request);
@@ -227,6 +254,9 @@ Outcome CreateUser(const UserAddArguments& arguments) {
     return InvalidArgument(
         "--prefix is empty; specify the user's key prefix, such as --prefix /shop/");
   }
+  if (arguments.no_password && !arguments.new_user_password.empty() && !CalledAsEtcd()) {
+    return InvalidArgument("--no-password cannot be combined with --new-user-password");
+  }
   const std::string& word = arguments.rest[0];
   pb::AuthUserAddRequest request;
   request.set_name(word);
@@ -245,6 +275,7 @@ Outcome CreateUser(const UserAddArguments& arguments) {
   } else {
     ASSIGN_OR_RETURN(*request.mutable_password(), ReadNewPassword(arguments));
   }
+  RETURN_IF_ERROR(CheckNewPassword(request.password()));
   if (arguments.observe || arguments.prefix) return CreateUserWithRoles(arguments, request);
   return ChangeUsers(arguments, client::kUserAdd, request, "User " + request.name() + " created");
 }
@@ -261,6 +292,7 @@ Outcome ChangePassword(const PasswordArguments& arguments) {
   pb::AuthUserChangePasswordRequest request;
   request.set_name(arguments.rest[0]);
   ASSIGN_OR_RETURN(*request.mutable_password(), ReadNewPassword(arguments));
+  RETURN_IF_ERROR(CheckNewPassword(request.password()));
   return ChangeUsers(arguments, client::kUserChangePassword, request, "Password updated");
 }
 

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
+#include "base/new_password.h"
 #include "base/status.h"
 #include "server/api/services/common/validate.h"
 #include "server/api/services/middleware/audit_log.h"
@@ -372,17 +373,24 @@ void AuthService::SyncRootPassword() {
   if (!password.ok()) return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
-  if (!state->enabled) return SetRootPassword(*password, hash);
-  // A follower skips the comparison if neither the stored hash nor the file has changed since the
-  // last one, because every mismatch costs a bcrypt hash.
-  if (!parts_.replica.leading() && last_compared_ == hash + password->text) {
+  const char* const flaw = FlawOfNewPassword(password->text);
+  if (!state->enabled && flaw == nullptr) return SetRootPassword(*password, hash);
+  // A member that won't set the password skips the comparison if neither the stored hash nor the
+  // file has changed since the last one, because every mismatch costs a bcrypt hash.
+  const bool may_set = parts_.replica.leading() && flaw == nullptr;
+  if (!may_set && last_compared_ == hash + password->text) {
     return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
   }
   const auto compared = [=, this](const absl::StatusOr<std::string>& verified) {
     const bool differs = absl::IsUnauthenticated(verified.status());
-    if (differs && parts_.replica.leading()) return SetRootPassword(*password, hash);
+    // A flawed password may enable authentication if root already has it.
+    if (verified.ok() && !state->enabled) return SetRootPassword(*password, hash);
+    if (differs && parts_.replica.leading() && flaw == nullptr) {
+      return SetRootPassword(*password, hash);
+    }
     if (differs || verified.ok()) {
       last_compared_ = hash + password->text;
+      root_file_flaw_ = differs ? flaw : nullptr;
       root_file_differs_ = differs;
     }
     if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
@@ -399,6 +407,12 @@ void AuthService::SyncRootPassword() {
 // would allow offline guessing.
 absl::Status AuthService::CheckRootPasswordFile() const {
   if (!root_file_differs_) return absl::OkStatus();
+  if (const char* const flaw = root_file_flaw_) {
+    return FailedPrecondition(
+        "the password in --auth-root-password-file is refused, because it {}; save it as a single "
+        "line of UTF-8 without a byte order mark",
+        flaw);
+  }
   return absl::FailedPreconditionError(
       "--auth-root-password-file does not contain the current root password, so the password will "
       "change if this member becomes the leader; use the same file on all members");

@@ -89,6 +89,8 @@ class AuthService {
   std::string last_compared_;
 
   std::atomic<bool> root_file_differs_ = false;
+  // Why the file's password, which differs from the current one, cannot be set. Otherwise null.
+  std::atomic<const char*> root_file_flaw_ = nullptr;
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;

@@ -7,6 +7,7 @@
 #include <functional>
 #include <set>
 
+#include "base/new_password.h"
 #include "proto/internal/report.pb.h"
 #include "server/api/rpc/errors.h"
 #include "server/kv/kv_store.h"
@@ -35,6 +36,13 @@ void WarnIfNew(absl::Status& last, const absl::Status& error) {
   last = error;
   if (error.ok()) return;
   spdlog::warn("--auth-users-file: {}", Message(error));
+}
+
+absl::Status RefusedPassword(const std::string& user, const std::string& password) {
+  return InvalidArgument(
+      "the new password of user {} is refused, because it {}; save it as a single line of UTF-8 "
+      "without a byte order mark",
+      QuoteForLog(user), FlawOfNewPassword(password));
 }
 
 std::string DescribeDeclaration(const Users& before, const UserDeclaration::User& user) {
@@ -99,6 +107,7 @@ std::vector<std::string> UserReconciler::Warnings() const {
   const std::shared_ptr<const File> file = this->file();
   const bool any_declared = std::ranges::any_of(
       state->users, [&state](const auto& user) { return IsDeclared(*state, user.first); });
+  const MutexLock lock(mutex_);
   std::vector<std::string> warnings;
   const auto warn = [&warnings](std::string text) { warnings.push_back(std::move(text)); };
   if (any_declared && !state->enabled) {
@@ -108,7 +117,7 @@ std::vector<std::string> UserReconciler::Warnings() const {
     if (any_declared) warn("declared users exist, but this member has no --auth-users-file");
   } else if (!file->ok()) {
     warn("--auth-users-file is invalid and is being ignored; see this member's log for details");
-  } else if (!(*file)->password_error.ok()) {
+  } else if (!(*file)->password_error.ok() || password_refused_) {
     warn(
         "a password file listed in --auth-users-file is missing or invalid; see this member's log "
         "for details");
@@ -117,7 +126,6 @@ std::vector<std::string> UserReconciler::Warnings() const {
         "--auth-users-file is not in effect yet; the leader and a quorum of voters must have the "
         "same file");
   }
-  const MutexLock lock(mutex_);
   if (!differing_.empty()) {
     warn(fmt::format("--auth-users-file or its passwords differ from the leader's on: {}",
                      fmt::join(differing_, ", ")));
@@ -145,6 +153,7 @@ void UserReconciler::Poll() {
     file_ = file;
     if (ready) ready_at_ = absl::ZeroDuration();
     if (!has_work) differing_.clear();
+    if (!has_work) password_refused_ = false;
   }
   if (!has_work || reconciling_) return;
   reconciling_ = true;
@@ -173,6 +182,7 @@ Task<> UserReconciler::Reconcile(std::shared_ptr<const Users> state,
   if (!agreed) co_return absl::AbortedError("no quorum");
   std::erase_if(verified_, [&own](const auto& old) { return !own.passwords.contains(old.first); });
   UserDeclaration wanted;
+  absl::Status refused;
   for (UserDeclaration::User user : own.declared.users()) {
     const User* existing = state->Find(user.name());
     const auto password = own.passwords.find(user.name());
@@ -182,16 +192,21 @@ Task<> UserReconciler::Reconcile(std::shared_ptr<const Users> state,
       const std::string stored = existing == nullptr ? "" : existing->password_hash;
       CO_ASSIGN_OR_RETURN(*user.mutable_hash(),
                           co_await HashFor(user.name(), password->second.text, stored));
-    } else if (!IsDeclared(*state, user.name()) && !user.no_password()) {
-      // The password file is unusable, so don't create the user. An existing user would just keep
-      // its old password.
-      continue;
+      if (user.hash().empty()) refused.Update(RefusedPassword(user.name(), password->second.text));
     }
+    // If the password file is unusable, don't create the user. An existing user just keeps its old
+    // password.
+    if (user.hash().empty() && !user.no_password() && !IsDeclared(*state, user.name())) continue;
     *wanted.add_users() = std::move(user);
   }
   const UserDeclaration changes = ChangesFor(*state, wanted);
-  if (IsEmpty(changes)) co_return absl::OkStatus();
-  co_return co_await Propose(*state, changes);
+  if (!IsEmpty(changes)) {
+    const absl::Status proposed = co_await Propose(*state, changes);
+    CO_RETURN_IF_ERROR(proposed);
+  }
+  const MutexLock lock(mutex_);
+  password_refused_ = !refused.ok();
+  co_return refused;
 }
 
 // Returns whether a quorum of voters has a file with this digest, and updates `differing_`. A
@@ -226,7 +241,7 @@ Task<bool> UserReconciler::QuorumHas(const std::string& digest) {
 
 // Returns a bcrypt hash of `password`. Reuses `stored` if it matches, because a new hash would
 // invalidate the user's tokens and watches. Queues only one bcrypt job at a time, so logins are
-// barely delayed.
+// barely delayed. Returns "" for a password that is new and flawed.
 Task<std::string> UserReconciler::HashFor(const std::string& user, const std::string& password,
                                           const std::string& stored) {
   Verified& cached = verified_[user];
@@ -240,7 +255,9 @@ Task<std::string> UserReconciler::HashFor(const std::string& user, const std::st
     });
     hash = verified;
   }
-  if (absl::IsUnauthenticated(hash.status())) {
+  if (absl::IsUnauthenticated(hash.status()) && FlawOfNewPassword(password) != nullptr) {
+    hash = std::string();
+  } else if (absl::IsUnauthenticated(hash.status())) {
     const auto computed = co_await Await<absl::StatusOr<std::string>>(
         [&](auto done) { parts_.passwords.Hash({}, password, OnLoop(handle_, std::move(done))); });
     hash = computed;

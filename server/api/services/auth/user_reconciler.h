@@ -70,6 +70,7 @@ class UserReconciler {
   std::shared_ptr<const File> file_ ABSL_GUARDED_BY(mutex_) =
       std::make_shared<File>(absl::NotFoundError(""));
   std::vector<std::string> differing_ ABSL_GUARDED_BY(mutex_);  // Members whose file differs.
+  bool password_refused_ ABSL_GUARDED_BY(mutex_) = false;       // By the last Reconcile.
   absl::Duration ready_at_ ABSL_GUARDED_BY(mutex_);             // When CheckReady starts to pass.
 
   const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();

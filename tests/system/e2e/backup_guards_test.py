@@ -67,7 +67,8 @@ def test_uploads_pause_if_the_share_is_not_mounted_at_startup(new_cluster, folde
         return status[0]
 
     start_unmounted()
-    shutil.rmtree(path, ignore_errors=True)
+    if left != "nothing":
+        path.rename(folder / "aside")  # Deleting its files would make the old copy look recent.
     share.rename(path)
     write(cluster, "put", "d", "4")
     assert list(exported(f"file://{path}", f"--key-file={key}")) == ["a", "b", "c", "d"]

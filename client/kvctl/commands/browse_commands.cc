@@ -68,7 +68,7 @@ std::string ChangeJson(const KeyChange& change, bool keys_only) {
 
 // Returns the value in quotes if it fits on a line, and otherwise its size.
 std::string ValueOrSize(const std::string& value) {
-  return FitsInLine(value) ? GoQuoted(value) : fmt::format("({})", HumanBytes(value.size()));
+  return FitsInLine(value) ? ReadableQuoted(value) : fmt::format("({})", HumanBytes(value.size()));
 }
 
 void PrintChange(const KeyChange& change, bool keys_only) {
@@ -77,16 +77,16 @@ void PrintChange(const KeyChange& change, bool keys_only) {
   if (before == nullptr) marker = {'+', Colour::kGreen};
   if (after == nullptr) marker = {'-', Colour::kRed};
   const auto [sign, colour] = marker;
-  const std::string line = fmt::format("{} {}", sign, GoQuoted(change.key()));
+  const std::string line = fmt::format("{} {}", sign, ReadableQuoted(change.key()));
   if (keys_only) return Print(line + "\n", colour);
   if (before == nullptr || after == nullptr) {
     const std::string& value = (before != nullptr ? before : after)->value();
     return Print(fmt::format("{} {}\n", line, ValueOrSize(value)), colour);
   }
   if (ChangeFitsInLine(before->value(), after->value())) {
-    return Print(
-        fmt::format("{} {} -> {}\n", line, GoQuoted(before->value()), GoQuoted(after->value())),
-        colour);
+    return Print(fmt::format("{} {} -> {}\n", line, ReadableQuoted(before->value()),
+                             ReadableQuoted(after->value())),
+                 colour);
   }
   Print(line + "\n", colour);
   PrintDiff(before->value(), after->value(), /*margin=*/4);

@@ -93,9 +93,10 @@ class HistoryPrinter {
     std::string change = differs ? "changed" : "same value";
     if (!has_predecessor) change = now.version() == 1 ? "created" : "oldest retained";
     if (fits && differs) {
-      change = fmt::format("{} -> {}", GoQuoted(previous_->value()), GoQuoted(now.value()));
+      change =
+          fmt::format("{} -> {}", ReadableQuoted(previous_->value()), ReadableQuoted(now.value()));
     }
-    if (fits && !has_predecessor) change += ": " + GoQuoted(now.value());
+    if (fits && !has_predecessor) change += ": " + ReadableQuoted(now.value());
     if (now.lease() != (has_predecessor ? previous_->lease() : 0)) {
       change += now.lease() == 0 ? ", no lease" : fmt::format(", lease {:016x}", now.lease());
     }
@@ -206,7 +207,7 @@ Outcome ShowHistory(const HistoryArguments& arguments) {
   history.Flush();
   RETURN_IF_ERROR(status);
   if (!history.printed()) {
-    PrintResult(arguments, fmt::format("The key {} has no history.\n", GoQuoted(key)), {});
+    PrintResult(arguments, fmt::format("The key {} has no history.\n", ReadableQuoted(key)), {});
     if (const std::string hint = WildcardHint(key); !hint.empty()) Warn(hint);
   }
   return kOk;

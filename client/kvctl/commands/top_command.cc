@@ -13,6 +13,7 @@
 
 #include "client/admin_methods.h"
 #include "client/kvctl/commands/commands.h"
+#include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/survey.h"
 #include "proto/etcd/errors.h"
 #include "proto/quota_share.h"
@@ -122,7 +123,7 @@ class Top {
 std::string NameCell(std::string_view name, std::string_view if_empty) {
   constexpr size_t kBytesMax = 60;
   if (name.empty()) return std::string(if_empty);
-  return GoEscaped(name.substr(0, kBytesMax)) + (name.size() > kBytesMax ? "..." : "");
+  return ReadableEscaped(name.substr(0, kBytesMax)) + (name.size() > kBytesMax ? "..." : "");
 }
 
 // Appends the four rate columns to `row`, followed by the cells in `after`.

@@ -333,7 +333,7 @@ std::string JsonLineOf(const google::protobuf::Message& message) {
 }
 
 std::string PrintableName(std::string_view name) {
-  return GoEscaped(name) == name ? std::string(name) : GoQuoted(name);
+  return ReadableEscaped(name) == name ? std::string(name) : ReadableQuoted(name);
 }
 
 std::string CountOfKeys(int64_t keys) {

@@ -178,8 +178,31 @@ std::string ReadableValue(std::string_view value) {
   return EscapeForTerminal(decoded.text);
 }
 
+std::string ReadableEscaped(std::string_view text) {
+  constexpr size_t kJoinerBytes = 3;
+  const auto is_joiner = [text](size_t i) {
+    return text.substr(i).starts_with("\u200c") || text.substr(i).starts_with("\u200d");
+  };
+  std::string out;
+  size_t done = 0;
+  for (size_t at = 1; at + kJoinerBytes <= text.size(); ++at) {
+    if (!is_joiner(at)) continue;
+    const size_t end = at + kJoinerBytes;
+    const auto is_ascii = [text](size_t i) {
+      return i == text.size() || absl::ascii_isascii(static_cast<unsigned char>(text[i]));
+    };
+    const bool repeats = is_joiner(end) || (at >= kJoinerBytes && is_joiner(at - kJoinerBytes));
+    if (repeats || (is_ascii(at - 1) && is_ascii(end))) continue;
+    out.append(GoEscaped(text.substr(done, at - done))).append(text.substr(at, kJoinerBytes));
+    done = end;
+  }
+  return out + GoEscaped(text.substr(done));
+}
+
+std::string ReadableQuoted(std::string_view text) { return '"' + ReadableEscaped(text) + '"'; }
+
 bool FitsInLine(std::string_view value) {
-  return value.size() <= kInlineBytesMax && GoQuoted(value).size() <= kInlineBytesMax;
+  return value.size() <= kInlineBytesMax && ReadableQuoted(value).size() <= kInlineBytesMax;
 }
 
 bool ChangeFitsInLine(std::string_view before, std::string_view after) {

@@ -12,6 +12,11 @@ namespace kv::kvctl {
 // YAML-like form, text is left as it is, and anything else becomes a hex dump.
 std::string ReadableValue(std::string_view value);
 
+// Like GoEscaped and GoQuoted, but keeps the zero-width joiners and non-joiners that emoji, Persian
+// and Indic text need. A joiner with only ASCII around it is still escaped.
+std::string ReadableEscaped(std::string_view text);
+std::string ReadableQuoted(std::string_view text);
+
 // Whether the value is short enough to print inline, in quotes.
 bool FitsInLine(std::string_view value);
 // Whether a change can be shown inline. Both values must be short, and neither may be JSON, which

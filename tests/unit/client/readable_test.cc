@@ -18,6 +18,15 @@ TEST_CASE("visible text keeps letters of all languages and escapes what controls
   CHECK(EscapeForTerminal("a\x1b[2J\r\x7f\xc2\x9b\xff") == "a\\x1b[2J\\x0d\\x7f\\xc2\\x9b\\xff");
 }
 
+TEST_CASE("joiners stay in emoji and Persian text, but not between ASCII letters or in runs") {
+  for (const std::string text : {"❤\ufe0f", "👩\u200d💻", "می\u200cخواهم", "API\u200cها"}) {
+    CHECK(ReadableValue(text) == text);
+    CHECK(ReadableQuoted(text) == '"' + text + '"');
+  }
+  CHECK(ReadableEscaped("ad\u200dmin\u200c") == "ad\\u200dmin\\u200c");
+  CHECK(ReadableEscaped("é\u200d\u200cé\u202e\n") == "é\\u200d\\u200cé\\u202e\\n");
+}
+
 TEST_CASE("a diff shows a change with its neighbours and the lines that enclose it") {
   const auto object = [](int port) {
     return fmt::format(R"({{"a":1,"spec":{{"b":2,"c":3,"d":4,"port":{},"e":5,"f":6}},"g":7}})",

@@ -33,6 +33,7 @@ struct Group {
     rates = {rates[0] + more.reads(), rates[1] + more.writes(), rates[2] + more.events(),
              rates[3] + more.bytes()};
   }
+  double writes() const { return rates[1]; }
   double load() const { return LoadOf(rates[0] + rates[1] + rates[2], rates[3]); }
   // Whether any of the rates exceeds kHeavyShare of the same rate in `all`.
   bool IsHeavyIn(const Group& all) const {
@@ -114,6 +115,24 @@ std::map<std::string_view, Group> HeavyPrefixes(const Group& all) {
   return heavy;
 }
 
+uint32_t PortOf(const Sample* sample) { return sample->client().port(); }
+
+// Groups the samples by client. Several programs may share an address and a user, so connections
+// that write far more than the client's busiest one form a second group, marked with true.
+// Otherwise a reader's port and prefix would be reported for their writes.
+std::map<std::pair<ClientKey, bool>, Group> ClientGroups(const Group& all) {
+  constexpr double kWriterFactor = 2;
+  std::map<std::pair<ClientKey, bool>, Group> groups;
+  for (const auto& [client, group] : GroupBy(all, ClientOf)) {
+    const double writes_of_busiest = Busiest(group, PortOf).second.writes();
+    for (const auto& [port, connection] : GroupBy(group, PortOf)) {
+      Group& row = groups[{client, connection.writes() > kWriterFactor * writes_of_busiest}];
+      for (const Sample* sample : connection.samples) row.Add(sample);
+    }
+  }
+  return groups;
+}
+
 // Adds the busiest prefixes and the busiest clients to `response`.
 void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
   Group with_key;
@@ -128,16 +147,16 @@ void AddRows(const Group& all, kvd::v1::ActivityResponse& response) {
     const auto [address, user] = Busiest(prefixes.at(prefix), ClientOf).first;
     *row.mutable_busiest_client() = ToWire(ClientName{.address = address, .user = user});
   }
-  const auto clients = GroupBy(all, ClientOf);
-  for (const ClientKey& client : Highest(clients)) {
-    const Group& group = clients.at(client);
+  const auto clients = ClientGroups(all);
+  for (const auto& name : Highest(clients)) {
+    const ClientKey& client = name.first;
+    const Group& group = clients.at(name);
     kvd::v1::ClientActivity& row = *response.add_clients();
     *row.mutable_client() = ToWire(ClientName{.address = client.first, .user = client.second});
     group.WriteTo(row.mutable_rates());
     const std::vector<std::string_view> own = Highest(HeavyPrefixes(group));
     if (!own.empty()) row.set_busiest_prefix(std::string(own.front()));
-    const auto [port, connection] =
-        Busiest(group, [](const Sample* sample) { return sample->client().port(); });
+    const auto [port, connection] = Busiest(group, PortOf);
     row.set_busiest_port(port);
     row.set_busiest_port_share(connection.load() / group.load());
   }

@@ -295,7 +295,7 @@ def test_hostile_keys_values_and_names(console, stack):
         (MARKUP, f"</pre>{MARKUP}", MARKUP, f"</pre>{MARKUP}"),
         (b"bad\xff\xc0\x80\xed\xa0\x80", b"\xfe\x00", r"bad\xff\xc0\x80\xed\xa0\x80", "fe 00"),
         ("bidi\u202e\x1b\n", "a\u202eb", r"bidi\xe2\x80\xae\x1b\x0a", r"a\xe2\x80\xaeb"),
-        ("grüße?a=%41&b#\\x41", json.dumps(["\u202e"], ensure_ascii=False), r"grüße?a=%41&b#\x5cx41", "["),
+        ("grüße?a=%41&b#\\x41", json.dumps(["\u202e"], ensure_ascii=False), r"grüße?a=%41&b#\x41", "["),
         ("z" * 2**20, "of the long key", "z" * 100, "of the long key"),
         ("long value", "v" * 2**20, "long value", "v" * 1000),
     ]
@@ -308,6 +308,7 @@ def test_hostile_keys_values_and_names(console, stack):
         page.see("#value", key, value)
         console.check_page()
     page.see("#value", "truncated")
+    page.find_element("name", "escaped").click()
     page.type("prefix", "bad\\xff\n")
     page.see(".path", r"bad\xff")
     assert page.texts(".entry") == [cases[1][2]]
@@ -337,6 +338,88 @@ def test_hostile_member_name(console, new_cluster, stack):
     console.page.open(member)
     console.page.see(".member h3", r"<b>bold\xe2\x80\xae")
     assert console.page.texts("b") == []
+
+
+def test_keys_are_taken_as_typed_unless_the_user_asks_for_escapes(console):
+    page, member, client = console.start()
+    page.open(member, "keys")
+    for key in r"/win/build\x64\out", r"/win/build\x86/out":
+        page.press("New key")
+        page.type("name", key)
+        page.type("text", key)
+        page.press("Review", "Create")
+        page.see("#saved", f"Created {key}")
+        assert client.get(key) == (key.encode(), 0)
+    page.type("prefix", "/win/\n")
+    page.see("#tree", r"build\x64\out")
+    page.type("text", "d\\x64\n")
+    page.see("#tree", "Searched")
+    assert (page.texts(".entry"), page.texts(".escaped")) == ([r"/win/build\x64\out"], [])
+
+    page.press("New key")
+    page.type("name", r"/win/build\x86/out")
+    page.find_element("name", "nameEscaped").click()
+    page.press("Review", "Create")
+    page.see("#saved .escaped", r"/win/build\x86/out")
+    page.press("New key")  # The form begins with the binary directory.
+    page.find_element("name", "name").send_keys("2")
+    console.check_page()
+    page.press("Review", "Create")
+    page.see("#saved", r"/win/build\x86/2")
+    assert client.get(b"/win/build\x86/out") == client.get(b"/win/build\x86/2") == (b"", 0)
+    page.click("All keys")
+    await_condition("the root", lambda: page.texts(".path a") == ["All keys"])
+    page.type("prefix", "/win/build\\x86/\n")
+    page.see(".path", r"build\x86/")
+    assert (page.texts(".entry"), page.texts(".path .escaped")) == (["out"], [])
+
+
+def test_ordinary_text_is_shown_as_text_and_hidden_characters_are_not(console):
+    page, member, client = console.start()
+    scotland = "🏴" + "".join(chr(0xE0000 + ord(letter)) for letter in "gbsct\x7f")
+    ordinary = f"❤\ufe0f 👩🏽\u200d💻 🏳\ufe0f\u200d🌈 1\ufe0f\u20e3 {scotland} می\u200cخواهم API\u200cها ශ්\u200dරී"
+    hidden = ["ad\u200dmin", "a\u200cb", "a\ufe0f", "1\u200d2", "می\u202eخ", "🏴\U000e0061\U000e007f", "❤\ufe0f\ufe0f"]
+    client.put(ordinary, ordinary)
+    client.put("hidden", " ".join(hidden))
+    page.open(member, "keys")
+    page.click("❤")
+    page.see("#value h2", ordinary)
+    assert page.texts("#value pre") == [ordinary]
+    page.press("Edit")
+    assert page.evaluate("[document.forms[0].text.value, document.forms[0].escaped.checked]") == [ordinary, False]
+    page.press("Cancel")
+    page.click("hidden")
+    page.see("#value h2", "hidden")
+    assert ["\\x" in word for word in page.texts("#value pre")[0].split()] == [True] * len(hidden)
+
+
+def test_a_key_shows_its_remaining_ttl(console):
+    page, member, client = console.start()
+    client.call("lease/grant", ID=7, TTL=71 * 3600 + 1800)
+    client.put("leased", lease=7)
+    client.call("kvd/kv/putwithttl", key=b64("expiring"), ttl_seconds=10 * 86400)
+    client.put("permanent")
+    for key, left in ("leased", "2 days 23 h"), ("expiring", " days"):
+        page.open(member, f"keys?key={key}")
+        page.see("#value", key, "Time left", left)
+    page.click("permanent")
+    page.see("#value h2", "permanent")
+    assert "Time left" not in page.texts("#value")[0]
+
+
+def test_activity_names_the_port_of_a_writer_next_to_a_busier_reader(console, stack):
+    page, member, writer = console.start()
+    reader = stack.enter_context(Client(member))
+    page.open(member, "activity?by=writes")
+
+    def named():
+        writer.put("/written/key")
+        for _ in range(10):
+            reader.get("/read/key")
+        top = page.texts("#clients tbody tr:first-child")
+        return top and f"from port {writer.sock.getsockname()[1]} /written/" in top[0]
+
+    await_condition("the writer's port and prefix at the top", named)
 
 
 def test_versions_and_their_differences(console):
@@ -569,12 +652,12 @@ def test_leases_and_locks(console):
     client.put("services/web", "address", lease=0xABC)
     page.open(member, "leases")
     page.see("#locks tr", "jobs/leader", f"Holder first lease {holder:x}", "Waiting second lease abc")
-    page.see("#leases tr", "abc", "services/web", "min of 60 min")
+    page.see("#leases tr", "abc", "services/web", " of 60 min")
     console.check_page()
     client.call("lease/revoke", ID=str(holder))
     page.see("#locks", "Holder second")
     page.click("services/web")
-    page.see("#value", "address", "Lease abc")
+    page.see("#value", "address", "Lease abc", "Time left", " min")
 
 
 def test_a_full_quota_is_a_problem_and_shows_its_refusals(console):

@@ -79,7 +79,7 @@ export function show(activity, params) {
     }),
     listCard(params, {
       id: 'clients', title: 'Busiest clients', ifEmpty: 'No key activity in the last 10 seconds.',
-      rows: sorted(activity.clients), keyOf: row => JSON.stringify(row.client),
+      rows: sorted(activity.clients), keyOf: row => JSON.stringify([row.client, row.busiest_port]),
       columns: [
         ['Client', ({client, busiest_port: port, busiest_port_share: share = 0}) =>
           [clientName(client), port && h('span.detail', ` ${Math.round(100 * share)}% from port ${port}`)]],

@@ -69,6 +69,11 @@ export async function* streamLines(path, messages, signal) {
 export const isUpToDate = () =>
   post('kvd/kv/batchget', '{}', AbortSignal.timeout(QUORUM_TIMEOUT_MS)).then(() => true, () => false);
 
+// The seconds until a key expires, or undefined if the cluster cannot tell.
+export const secondsLeft = key =>
+  post('kvd/kv/getttl', JSON.stringify({key: btoa(key)}), AbortSignal.timeout(QUORUM_TIMEOUT_MS))
+    .then(response => response.json()).then(({ttl_seconds: seconds}) => seconds, () => undefined);
+
 export async function logIn(user, password) {
   const {token} = await call('auth/authenticate', {name: user, password});
   setSession({user, token});

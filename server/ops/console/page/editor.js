@@ -7,15 +7,15 @@
 import {NOT_FOUND, PERMISSION_DENIED, call, isReadOnly, wasNotApplied} from './api.js';
 import {diffListing} from './diff.js';
 import {h} from './dom.js';
-import {count, escapedText, fromBase64, hexId, keyText, needsEscapes, parseEscaped, size, toUtf8, valueText, visible}
+import {count, escapedText, fromBase64, hexId, keyInput, keyNeedsEscapes, needsEscapes, parseInput, size, valueText, visible}
   from './format.js';
 import {currentRoute, navigate, redraw, refresh} from './route.js';
 import {forgetSearch} from './search.js';
-import {VERBATIM, button, card, directoryOf, empty, keyName, notice} from './widgets.js';
+import {VERBATIM, button, card, directoryOf, empty, escapeOption, keyName, notice} from './widgets.js';
 
 // The open change:
 //   key, before, after   the key and its two versions
-//   form                 {name, text, escaped, touched}, if the user types the value; only a new key has `name`
+//   form                 {name, nameEscaped, text, escaped, touched}, if the user types the value; only a new key has `name`
 //   difference           its elements, during the review
 //   conflict             what another client did to the key; it stays until the change is saved or canceled
 //   failure, retry       why the last write failed, and the label of the button for the next one
@@ -34,7 +34,10 @@ function show(next) {
   document.querySelector('#editor :is(input, textarea, pre, button)')?.focus();
 }
 
-export const createKey = prefix => show({before: null, form: {name: keyText(prefix, Infinity), text: ''}});
+export function createKey(prefix) {
+  const nameEscaped = keyNeedsEscapes(prefix);
+  show({before: null, form: {name: keyInput(prefix, nameEscaped), nameEscaped, text: ''}});
+}
 
 export function editKey(key, before) {
   const escaped = needsEscapes(before.bytes);  // A text area would also drop carriage returns.
@@ -146,8 +149,8 @@ function formCard({key, before, after, form, conflict}) {
   const isNew = form.name !== undefined;
   const onsubmit = event => {
     event.preventDefault();
-    const bytes = (form.escaped ? parseEscaped : toUtf8)(form.text);
-    const name = isNew ? parseEscaped(form.name) : key;
+    const bytes = parseInput(form.text, form.escaped);
+    const name = isNew ? parseInput(form.name, form.nameEscaped) : key;
     review(name !== key ? {key: name, before: null, after: {bytes}, form}
       : {key, before, after: {bytes, lease: (before ?? after).lease}, form, conflict});
   };
@@ -155,9 +158,9 @@ function formCard({key, before, after, form, conflict}) {
     conflict && notice(`${conflict} Your text does not include that change, and saving it will undo the change.`, 'critical'),
     h('form', {oninput, onsubmit},
       isNew && h('label', 'Key', h('input.mono', {name: 'name', value: form.name, required: '', ...VERBATIM})),
+      isNew && escapeOption('nameEscaped', form.nameEscaped, ' in the key'),
       h('label', 'Value', h('textarea.mono', {name: 'text', value: form.text, rows: 14, ...VERBATIM})),
-      h('label.muted', h('input', {type: 'checkbox', name: 'escaped', checked: form.escaped ? '' : undefined}),
-        'Interpret \\xNN in the value as a byte'),
+      escapeOption('escaped', form.escaped, ' in the value'),
       h('div.toolbar.actions', h('button.primary', 'Review'), button('Cancel', () => show(null)))));
 }
 

@@ -22,9 +22,13 @@ export function size(bytes = 0) {
   return `${threeDigits(number)} ${units[0]}`;
 }
 
+// Uses up to two units, such as "2 days 23 h".
 export function duration(seconds = 0) {
-  const [length, unit] = [[86400, 'days'], [3600, 'h'], [60, 'min']].find(([n]) => seconds >= 2 * n) ?? [1, 's'];
-  return `${Math.floor(seconds / length)} ${unit}`;
+  const units = [[86400, 'days'], [3600, 'h'], [60, 'min'], [1, 's']];
+  while (units.length > 1 && seconds < 2 * units[0][0]) units.shift();
+  const [[length, unit], [smallLength, smallUnit] = [Infinity]] = units;
+  const rest = Math.floor(seconds % length / smallLength);
+  return `${Math.floor(seconds / length)} ${unit}${rest ? ` ${rest} ${smallUnit}` : ''}`;
 }
 
 export const fromBase64 = (text = '') => atob(text);
@@ -35,10 +39,25 @@ export const byteFromHex = digits => String.fromCharCode(parseInt(digits, 16));
 const escapeBytes = bytes => bytes.replace(/[^]/g, byte => `\\x${hexByte(byte)}`);
 const decoder = new TextDecoder('utf-8', {ignoreBOM: true});
 const NOT_ASCII = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
-const INVISIBLE = /(?![\n\t])[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;
+const INVISIBLE = /(?![\n\t])[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/u;
+const JOINING_SCRIPTS = 'Arab Syrc Mong Nkoo Deva Beng Guru Gujr Orya Taml Telu Knda Mlym Sinh Mymr Khmr'.split(' ');
+const JOINING_LETTER = `(?=[\\p{L}\\p{M}])[${JOINING_SCRIPTS.map(script => `\\p{scx=${script}}`).join('')}]`;
+// Invisible characters that are part of ordinary text, because they select the shape of their neighbors.
+const SHAPING = [
+  /(?<=\p{Extended_Pictographic})[\ufe0e\ufe0f]/u.source,
+  /(?<=[0-9#*])\ufe0f(?=\u20e3)/u.source,  // Keycaps.
+  /(?<=\p{Extended_Pictographic}[\p{Emoji_Modifier}\ufe0f]?)\u200d(?=\p{Extended_Pictographic})/u.source,
+  /\u{e0067}\u{e0062}(?<=\u{1f3f4}..)(?:\u{e0065}\u{e006e}\u{e0067}|\u{e0073}\u{e0063}\u{e0074}|\u{e0077}\u{e006c}\u{e0073})\u{e007f}/u
+    .source,  // The flags of England, Scotland and Wales.
+  /(?<=\p{sc=Han})[\ufe00-\ufe02\u{e0100}-\u{e01ef}]/u.source,
+  `(?<=${JOINING_LETTER})[\u200c\u200d]`,
+  `(?<=[\\p{L}\\p{N}\\p{P}])[\u200c\u200d](?=${JOINING_LETTER})`,  // Persian suffixes also follow Latin words.
+];
+const SHAPING_OR_INVISIBLE = new RegExp(`(?=${INVISIBLE.source})(?:(${SHAPING.join('|')})|[^])`, 'gu');
 
 // Replaces characters that could hide or reorder text with \xNN. Keeps line feeds and tabs.
-export const visible = (text = '') => text.replace(INVISIBLE, character => escapeBytes(toUtf8(character)));
+export const visible = (text = '') =>
+  text.replace(SHAPING_OR_INVISIBLE, (character, shaping) => shaping ?? escapeBytes(toUtf8(character)));
 
 // Decodes UTF-8. Invalid bytes and invisible characters become \xNN.
 export function valueText(bytes) {
@@ -52,13 +71,22 @@ export function valueText(bytes) {
 export const escapedText = bytes => valueText(bytes.replace(/\\(?=x)/g, escapeBytes));
 export const needsEscapes = bytes => toUtf8(valueText(bytes)) !== bytes;
 
-// A key or name on one line, cut after `limit` bytes.
-export function keyText(bytes, limit = 160) {
-  const text = escapedText(bytes.slice(0, limit)).replace(/[\n\t]/g, escapeBytes);
-  return bytes.length > limit ? `${text}…` : text;
+// Keys and names are shown on one line. They appear as typed, backslashes included, unless they need escapes.
+export const keyNeedsEscapes = bytes => /[\n\t]/.test(bytes) || needsEscapes(bytes);
+export const keyInput = (bytes, escaped) => escaped ? escapedText(bytes).replace(/[\n\t]/g, escapeBytes) : valueText(bytes);
+
+// Returns the `text` of a key, cut between two characters after about `limit` bytes, and whether it is `escaped`.
+export function keyLabel(bytes, limit = 160) {
+  const start = bytes.slice(0, limit) + bytes.slice(limit, limit + 3).match(/^[\x80-\xbf]*/)[0];
+  const cut = start.length < bytes.length;
+  const shown = cut ? start.replace(/\xe2\x80[\x8c\x8d]$/, '') : start;  // A joiner needs the next character.
+  const escaped = keyNeedsEscapes(shown);
+  return {text: keyInput(shown, escaped) + (cut ? '…' : ''), escaped};
 }
 
-export const parseEscaped = text => toUtf8(text).replace(/\\x([0-9a-fA-F]{2})/g, (_, digits) => byteFromHex(digits));
+const parseEscaped = text => toUtf8(text).replace(/\\x([0-9a-fA-F]{2})/g, (_, digits) => byteFromHex(digits));
+// The bytes that the user has typed into a field. \xNN is a byte only if the user has asked for that.
+export const parseInput = (text, escaped) => (escaped ? parseEscaped : toUtf8)(text);
 
 export function hexDump(bytes) {
   return (bytes.match(/[^]{1,16}/g) ?? []).map((row, number) => [

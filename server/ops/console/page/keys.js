@@ -4,11 +4,11 @@ import {call, isReadOnly} from './api.js';
 import {changesCard, pause as pauseChanges} from './changes.js';
 import {h} from './dom.js';
 import {createKey, editorCard, undoBar} from './editor.js';
-import {count, fromBase64, keyText, parseEscaped, size} from './format.js';
+import {count, fromBase64, keyInput, keyNeedsEscapes, parseInput, size} from './format.js';
 import {link, navigate} from './route.js';
 import {forgetSearch, loadMatches, matchList} from './search.js';
 import {loadValue, valueCard} from './value.js';
-import {VERBATIM, badge, button, choice, directoryOf, heading, keyName, meter, pager, table} from './widgets.js';
+import {VERBATIM, badge, button, choice, directoryOf, escapeOption, heading, keyName, meter, pager, table} from './widgets.js';
 
 export const title = 'Keys';
 export const readsStore = true;
@@ -29,18 +29,29 @@ export async function load(params) {
   return {page, found, value, readOnly};
 }
 
+// The content of the search form for these parameters.
+function searchFields({prefix = '', text = ''}) {
+  const escaped = keyNeedsEscapes(prefix) || keyNeedsEscapes(text);
+  return {prefix: keyInput(prefix, escaped), text: keyInput(text, escaped), escaped};
+}
+
 function searchForm(params, readOnly) {
+  const fields = searchFields(params);
   const onsubmit = event => {
     event.preventDefault();
-    const {prefix, text} = event.target.elements;
+    const {prefix, text, escaped} = event.target.elements;
+    const typed = {prefix: parseInput(prefix.value, escaped.checked), text: parseInput(text.value, escaped.checked)};
+    // A redraw updates only the fields that have changed, but all three must agree.
+    ({prefix: prefix.value, text: text.value, escaped: escaped.checked} = searchFields(typed));
     forgetSearch();
-    navigate('keys', {prefix: parseEscaped(prefix.value), text: parseEscaped(text.value), deleted: params.deleted});
+    navigate('keys', {...typed, deleted: params.deleted});
   };
   const field = (name, label) =>
-    h('input.mono', {name, value: keyText(params[name] ?? '', 2000), 'aria-label': label, placeholder: `${label}…`, ...VERBATIM});
+    h('input.mono', {name, value: fields[name], 'aria-label': label, placeholder: `${label}…`, ...VERBATIM});
   return h('form.search', {role: 'search', onsubmit},
     field('prefix', 'Key starts with'),
     field('text', 'Key contains'),
+    escapeOption('escaped', fields.escaped, '', JSON.stringify(fields)),
     h('button', 'Search'),
     readOnly ? badge('Read-only') : button('New key', () => createKey(params.prefix ?? ''), 'primary'));
 }

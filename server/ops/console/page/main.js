@@ -11,7 +11,7 @@ import * as activity from './activity.js';
 import * as api from './api.js';
 import * as cluster from './cluster.js';
 import {h, render} from './dom.js';
-import {clockTime, keyText, toUtf8} from './format.js';
+import {clockTime, keyLabel, toUtf8} from './format.js';
 import * as keys from './keys.js';
 import * as leases from './leases.js';
 import {rememberLoad} from './load.js';
@@ -94,7 +94,7 @@ function draw() {
       h('nav', {'aria-label': 'Views'}, [...views].map(([name, each]) =>
         link(name, {}, each.title, {'aria-current': each === view && 'page'}))),
       h('span.health', {role: 'status'}, health && link('cluster', {}, badge(health.label, health.tone))),
-      user && h('span.user', h('bdi', keyText(toUtf8(user), 40)), button('Log out', api.logOut))),
+      user && h('span.user', h('bdi', keyLabel(toUtf8(user), 40).text), button('Log out', api.logOut))),
     status.error && h('p.cut-off.critical', {role: 'alert'},
       h('strong', `Lost connection to ${location.host}. `), status.error.message,
       status.time && ` The data below is from ${clockTime(status.time)}.`,

@@ -2,11 +2,11 @@
 // The parameter `revisions` lists the steps back from the newest version. The last one is shown.
 // A deleted key shows its last version, so the steps also lead across deletions.
 
-import {NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, call} from './api.js';
+import {NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, call, secondsLeft} from './api.js';
 import {diffListing} from './diff.js';
 import {h} from './dom.js';
 import {editKey, proposeChange} from './editor.js';
-import {count, fromBase64, hexDump, hexId, size, valueText, visible} from './format.js';
+import {count, duration, fromBase64, hexDump, hexId, size, valueText, visible} from './format.js';
 import {link, navigate} from './route.js';
 import {button, card, choice, empty, facts, keyName, notice} from './widgets.js';
 
@@ -75,7 +75,9 @@ export async function loadValue(params) {
   const tab = ['text', 'hex', 'diff'].includes(params.tab) ? params.tab : naturalTab(version);
   const newest = revisionsOf(params).length ? await loadVersion(params.key) : version;
   const current = newest.missing || newest.delete_revision ? null : newest;
-  return {version, current, tab, body: tab === 'diff' ? await difference(params.key, version) : content(version, tab)};
+  const expires = version.lease && version.mod_revision === current?.mod_revision;
+  const ttl = expires && await secondsLeft(params.key).then(seconds => seconds === undefined ? 'unknown' : duration(seconds));
+  return {version, current, ttl, tab, body: tab === 'diff' ? await difference(params.key, version) : content(version, tab)};
 }
 
 function download({bytes, mod_revision: revision}) {
@@ -99,7 +101,7 @@ function actions(key, version, current) {
   ];
 }
 
-export function valueCard({version, current, tab, body}, params, readOnly, stale) {
+export function valueCard({version, current, ttl, tab, body}, params, readOnly, stale) {
   const revisions = revisionsOf(params);
   const older = revisionBefore(version);
   const open = steps => () => navigate('keys', {...params, revisions: steps.join()});
@@ -114,6 +116,7 @@ export function valueCard({version, current, tab, body}, params, readOnly, stale
       ['Changed', `revision ${count(version.mod_revision)}`],
       ['Created', `revision ${count(version.create_revision)}`],
       version.lease && ['Lease', h('span.mono', hexId(version.lease))],
+      ttl && ['Time left', ttl],
     ]),
     h('div.toolbar',
       !version.missing && choice('Format', tabs, tab, chosen => navigate('keys', {...params, tab: chosen})),

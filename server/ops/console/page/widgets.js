@@ -1,7 +1,7 @@
 // The elements that several views use. A `tone` is 'good', 'warning', 'critical' or 'accent'.
 
 import {h} from './dom.js';
-import {keyText, visible} from './format.js';
+import {keyLabel, visible} from './format.js';
 import {link} from './route.js';
 
 export const badge = (text, tone) => h('span.badge', {class: tone}, text);
@@ -12,8 +12,12 @@ export const notice = (text, tone = 'warning') => h('p.notice', {class: tone, ro
 // Text with commands between backticks.
 export const prose = text => visible(text).split('`').map((part, index) => index % 2 ? h('code', part) : part);
 
-// <bdi> keeps right-to-left letters from reordering the text around them.
-export const keyName = (bytes, limit) => h('bdi.mono', {dir: 'ltr'}, keyText(bytes, limit));
+// <bdi> keeps right-to-left letters from reordering the text around them. A frame tells a key with escapes from one that
+// contains the same characters.
+export function keyName(bytes, limit) {
+  const {text, escaped} = keyLabel(bytes, limit);
+  return h('bdi.mono', {dir: 'ltr', ...escaped && {class: 'escaped', title: 'Each \\xNN stands for one byte.'}}, text);
+}
 export const directoryOf = key => key.slice(0, key.lastIndexOf('/') + 1);
 export const keyLink = key => link('keys', {prefix: directoryOf(key), key}, keyName(key));
 
@@ -23,6 +27,10 @@ export const button = (label, onclick, style) =>
 
 // The attributes of a field for keys or values, which the browser must not correct, store or send elsewhere.
 export const VERBATIM = {autocomplete: 'off', autocapitalize: 'off', autocorrect: 'off', spellcheck: false};
+
+// The checkbox that lets the user type any byte into a field.
+export const escapeOption = (name, checked, where, key) =>
+  h('label.muted', h('input', {type: 'checkbox', name, key, checked: checked ? '' : undefined}), `Interpret \\xNN${where} as a byte`);
 
 // One button for each [value, label] of `options`.
 export function choice(label, options, current, onchoose) {

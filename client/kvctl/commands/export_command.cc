@@ -193,6 +193,7 @@ Outcome ExportTree(const ExportArguments& arguments) {
     }
     tree.emplace_hint(tree.end(), pair.key(), ConfigValue{.text = pair.value()});
   }
+  if (tree.empty()) WarnOfPattern(session, kvd::KeyRange::Prefix(prefix));
   const absl::StatusOr<std::string> text = FormatConfigTree(tree, prefix, WantsJson(arguments));
   if (!text.ok()) return refuse(Message(text.status()));
   Print(*text);
@@ -237,6 +238,7 @@ Outcome RunExport(const ExportArguments& arguments) {
         pages.reset();  // Removes the progress bar.
         return FailKeyNotFound(session, request.key());
       }
+      if (saved == 0 && ranged.prefix) WarnOfPattern(session, {request.key(), request.range_end()});
       if (!arguments.skip_unreadable) return lines.lacks_ttls() ? kPartial : kOk;
       ASSIGN_OR_RETURN(const bool stalled, WarnOfSkippedWrites(session, pages->revision()));
       return stalled || lines.lacks_ttls() ? kPartial : kOk;

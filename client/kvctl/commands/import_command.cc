@@ -21,11 +21,11 @@
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/commands/import_tree.h"
 #include "client/kvctl/commands/progress.h"
+#include "client/kvctl/commands/put_command.h"
 #include "client/kvctl/output/config_tree.h"
 #include "client/kvctl/output/json_lines.h"
 #include "client/kvctl/output/progress_line.h"
 #include "client/kvctl/remote/bulk_writes.h"
-#include "proto/kvd/v1/kv.pb.h"
 
 namespace kv::kvctl {
 namespace {
@@ -38,9 +38,6 @@ constexpr size_t kInflightBytesMax = 32 << 20;
 constexpr auto kPutRetryDelay = std::chrono::milliseconds(100);
 constexpr auto kTickInterval = std::chrono::milliseconds(200);  // For redraws and signal checks.
 constexpr auto kSaveInterval = std::chrono::seconds(1);
-
-constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kImportWithTtl{
-    "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
 
 std::string RefusedPutText(const std::string& file, uint64_t line, const absl::Status& status,
                            const ImportedPair& pair) {
@@ -254,7 +251,7 @@ class Import {
     request.set_key(put->key);
     request.set_value(put->value);
     request.set_ttl_seconds(*put->ttl_seconds);
-    client_.Call(kImportWithTtl, request, options_.call, [this, put](const auto& answer) {
+    client_.Call(kNativePutWithTtl, request, options_.call, [this, put](const auto& answer) {
       const absl::Status& status = answer.status;
       // etcd lacks this method, and only etcd's API tells an overloaded member from a full one.
       if (absl::IsUnimplemented(status) || absl::IsFailedPrecondition(status) ||

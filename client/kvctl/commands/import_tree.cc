@@ -271,7 +271,7 @@ class TreeImport {
       if (kind != TreeChange::kRemoved) fields.emplace_back("value", Base64(change.wanted->text));
       return Print(JsonLine(fields));
     }
-    const std::string line = fmt::format("{} {}", "+~-"[kind], GoQuoted(change.key));
+    const std::string line = fmt::format("{} {}", "+~-"[kind], ReadableQuoted(change.key));
     if (!options_.dry_run || kind == TreeChange::kRemoved)
       return Print(line + "\n", kColours[kind]);
     const std::string& value = change.wanted->text;
@@ -279,8 +279,9 @@ class TreeImport {
       Print(line + "\n", kColours[kind]);
       return PrintDiff(change.old_value, value, /*margin=*/4);
     }
-    const std::string from = kind == TreeChange::kAdded ? "" : GoQuoted(change.old_value) + " -> ";
-    Print(fmt::format("{}: {}{}\n", line, from, GoQuoted(value)), kColours[kind]);
+    const std::string from =
+        kind == TreeChange::kAdded ? "" : ReadableQuoted(change.old_value) + " -> ";
+    Print(fmt::format("{}: {}{}\n", line, from, ReadableQuoted(value)), kColours[kind]);
   }
 
   void PrintPlan() const {

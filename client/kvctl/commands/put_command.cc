@@ -20,9 +20,6 @@
 namespace kv::kvctl {
 namespace {
 
-constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kNativePutWithTtl{
-    "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
-
 // Tries to send a put with a TTL through kvd's own API, which needs only one request.
 // Returns the exit code, or nullopt if nothing was written and the caller should use the etcd API.
 std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& put,

@@ -1,12 +1,16 @@
-// The parts of `kvctl put` that also apply to a put in `kvctl txn`.
+// The parts of `kvctl put` that also apply to `kvctl txn` and `kvctl import`.
 #pragma once
 
 #include <optional>
 #include <string>
 
 #include "client/kvctl/cli/requests.h"
+#include "proto/kvd/v1/kv.pb.h"
 
 namespace kv::kvctl {
+
+inline constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kNativePutWithTtl{
+    "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
 
 struct PutCommandArguments : PutArguments {
   std::optional<std::string> ttl =

@@ -349,6 +349,8 @@ def test_a_tree_export_is_readable_or_refused(store):
         assert re.search(f'key "/app/.*{words}.*JSON lines', done.stderr)
         store.client.do("KV/DeleteRange", key=put["key"])
     assert store.kvctl("export", "--tree", "/app/", "--limit=1", check=False).returncode == 128
+    for pattern in ("--tree", "/app/*/"), ("/app/*", "--prefix"):
+        assert "not a wildcard" in store.kvctl("export", *pattern).stderr
 
 
 PIECES = [

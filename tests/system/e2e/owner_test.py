@@ -151,11 +151,10 @@ def test_all_new_files_belong_to_the_owner(host):
 def test_other_commands_do_not_write_through_links(host):
     home = host.directory()
     (home / "keys").write_text('{"key": "YQ==", "value": ""}\n{"key": "Yg==", "value": ""}\n')
-    host.kvctl("quota", "set", "b", "--bytes=1")  # The import stops at the second line, and saves its progress.
+    host.kvctl("quota", "set", "b", "--bytes=1")  # The import stops at the second line, and tries to save that.
     for name in "saved.db.part", "keys.progress.tmp", "kvd/config.yaml":
         plant(home / name, host.victim)
-    host.kvctl("import", home / "keys", code=1)
-    assert (home / "keys.progress").exists()
+    assert "keys.progress" in host.kvctl("import", home / "keys", code=1)
     host.kvctl("context", "set", "a", prefix=["env", f"XDG_CONFIG_HOME={home}"])
     host.kvctl("snapshot", "save", home / "saved.db", code=5)
     os.link(host.victim, home / "hard.db.part")

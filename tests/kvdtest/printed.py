@@ -34,7 +34,8 @@ def blocks(page, heading):
 def transcript(page, heading):
     """The commands that follow a `$` in these blocks, each with a pattern for the output that is printed below
     it. There, `...` stands for any text."""
-    steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", "".join(blocks(page, heading)), re.M)
+    step = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.M)
+    steps = [found for block in blocks(page, heading) for found in step.findall(block)]
     return [(command, re.compile(re.escape(output).replace(re.escape("..."), ".*"), re.S)) for command, output in steps]
 
 

@@ -99,7 +99,7 @@ annotations:
 
 {{/* Converts a Kubernetes quantity such as 250m or 10Gi to a decimal number. */}}
 {{- define "kvd.quantity" -}}
-{{- $text := include "kvd.quantityText" . -}}
+{{- $text := include "kvd.quantityText" . | trimSuffix "B" -}}
 {{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 -}}
 {{- $unit := regexFind "[A-Za-z]+$" $text -}}
 {{- mulf (trimSuffix $unit $text) (index $units $unit) | printf "%f" -}}

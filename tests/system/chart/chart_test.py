@@ -820,6 +820,8 @@ def test_sizes_in_config_accept_units():
     sizes = {"max-request-bytes": "1.5Mi", "max-key-bytes": "2048", "memory-bytes": 2**32}
     settings = settings_of(render({"config": sizes}))
     assert [settings[flag] for flag in sizes] == [3 * 2**19, 2048, 2**32]
+    settings = settings_of(render({"config": {"memory-bytes": "1GiB", "auto-compaction-retention": "7d"}}))
+    assert (settings["memory-bytes"], settings["auto-compaction-retention"]) == (2**30, "7d")
 
 
 def test_the_value_for_openshift_leaves_no_fixed_id(folder):

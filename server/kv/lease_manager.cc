@@ -18,12 +18,16 @@ namespace kv {
 namespace {
 
 constexpr char kLeaseCall[] = "lease";
+constexpr char kTtlDeadlinesCall[] = "ttl-deadlines";
 
 // How often to check for expired leases and leadership changes. A lease can expire this much late.
 constexpr absl::Duration kTickInterval = absl::Milliseconds(100);
 constexpr absl::Duration kRetryInterval = absl::Milliseconds(50);
 constexpr absl::Duration kConfirmTimeout = absl::Seconds(5);
 constexpr absl::Duration kProposeTimeout = absl::Seconds(5);
+// Deadlines from the previous leader are ignored if taking over has needed longer than this. The
+// transfer has then become an outage, in which clients couldn't refresh their keys.
+constexpr absl::Duration kTransferTimeMax = absl::Seconds(3);
 // How long a renewal waits for the entry that clears the lease's checkpoint to commit. This is
 // short so that renewals are still answered when the log is full.
 constexpr absl::Duration kClearCheckpointTimeout = absl::Seconds(1);
@@ -33,6 +37,8 @@ constexpr absl::Duration kBlockedExpiryRetryInterval = absl::Seconds(1);
 constexpr size_t kLeasesPerExpiry = 500;
 constexpr size_t kExpiriesInFlight = 2;
 constexpr size_t kLeasesPerCheckpoint = 1000;
+// Keeps a TtlDeadlines message within kPeerFieldsMax. The longest TTLs are left out first.
+constexpr int kTtlDeadlinesMax = 50'000;
 // The total number of leases that pending requests may cover. Each request gets an equal share, so
 // that large requests cannot delay a small one.
 constexpr size_t kLeasesOfAllRequests = 32'768;
@@ -105,6 +111,9 @@ LeaseManager::LeaseManager(Runtime& runtime, const KvStore& store, Replica& repl
   handle_->Open(loop_.get());
   replica.AnswerAsLeader(kLeaseCall,
                          ServeOnLoop(handle_, std::bind_front(&LeaseManager::Serve, this)));
+  replica.AnswerAsLeader(
+      kTtlDeadlinesCall,
+      ServeOnLoop(handle_, std::bind_front(&LeaseManager::ServeTtlDeadlines, this)));
 }
 
 LeaseManager::~LeaseManager() { Close(); }
@@ -151,6 +160,49 @@ void LeaseManager::OnLeadership() {
   });
 }
 
+// The transfer doesn't wait for this message. It has durations instead of times, so a delay only
+// makes keys expire later. If it is lost, the successor starts from the checkpoints.
+void LeaseManager::OnTransfer() {
+  handle_->Post([this] {
+    loop_->AssertCurrent();
+    const std::vector<Lessor::Deadline> deadlines =
+        established_ ? lessor_.TtlDeadlines() : TakeReceivedDeadlines();
+    if (deadlines.empty()) return;
+    kvd::internal::TtlDeadlines message;
+    const absl::Duration now = Now();
+    for (const Lessor::Deadline& deadline : deadlines) {
+      if (message.leases_size() == kTtlDeadlinesMax) break;
+      auto* lease = message.add_leases();
+      lease->set_id(deadline.id);
+      lease->set_granted(deadline.granted);
+      lease->set_remaining_ms(absl::ToInt64Milliseconds(deadline.at - now) + 1);
+    }
+    replica_.TellSuccessor(kTtlDeadlinesCall, message.SerializeAsString());
+  });
+}
+
+void LeaseManager::ServeTtlDeadlines(const std::string& request, absl::Duration /*timeout*/,
+                                     PeerCompletion caller) {
+  loop_->AssertCurrent();
+  kvd::internal::TtlDeadlines message;
+  if (!ParseFromPeer(request, message)) {
+    return caller.Answer(absl::UnavailableError("malformed lease deadlines"));
+  }
+  received_at_ = Now();
+  received_deadlines_.clear();
+  for (const auto& lease : message.leases()) {
+    received_deadlines_.push_back(
+        {lease.id(), lease.granted(), received_at_ + absl::Milliseconds(lease.remaining_ms())});
+  }
+  if (established_ && LeadsIn(term_)) lessor_.AdoptTtlDeadlines(TakeReceivedDeadlines(), Now());
+  caller.Answer(std::string());
+}
+
+std::vector<Lessor::Deadline> LeaseManager::TakeReceivedDeadlines() {
+  if (Now() - received_at_ > kTransferTimeMax) received_deadlines_.clear();
+  return std::exchange(received_deadlines_, {});
+}
+
 void LeaseManager::SetPaused(bool paused) {
   if (paused_.exchange(paused) && !paused) OnLeadership();
 }
@@ -188,6 +240,7 @@ void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
   std::vector<Lease> leases = store_.mvcc()->Leases();
   for (Lease& lease : leases) lease = WithNewestCheckpoint(lease);
   lessor_.Begin(leases, Now());
+  lessor_.AdoptTtlDeadlines(TakeReceivedDeadlines(), Now());
   established_ = true;
   ScheduleTick();
 }

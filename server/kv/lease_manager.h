@@ -86,6 +86,8 @@ class LeaseManager {
   void OnCommitted(const Entry& entry);  // See ReplicaParts::on_committed.
   // Starts or stops tracking lease deadlines. The replica calls it when the leadership changes.
   void OnLeadership();
+  // Sends the deadlines of keys with a TTL to the successor. See ReplicaParts::on_transfer.
+  void OnTransfer();
   // While paused, the manager acts as if this member didn't lead, so that no lease expires before
   // clients can renew it. Pause before the replica starts. Thread-safe.
   void SetPaused(bool paused);
@@ -142,6 +144,8 @@ class LeaseManager {
   void ExpireAgain(const std::vector<Lease>& leases) KV_LEASE_LOOP;
   void ExpireLater(std::vector<Lease> leases) KV_LEASE_LOOP;
   void Checkpoint() KV_LEASE_LOOP;
+  void ServeTtlDeadlines(const std::string& request, absl::Duration timeout, PeerCompletion caller);
+  std::vector<Lessor::Deadline> TakeReceivedDeadlines() KV_LEASE_LOOP;
 #undef KV_LEASE_LOOP
   absl::Duration Now() const { return runtime_.UnslewedUptime(); }
   bool LeadsIn(uint64_t term) const;
@@ -167,6 +171,9 @@ class LeaseManager {
   bool tick_scheduled_ ABSL_GUARDED_BY(*loop_) = false;
   size_t expiries_in_flight_ ABSL_GUARDED_BY(*loop_) = 0;  // LEASE_EXPIRE proposals in flight.
   bool checkpointing_ ABSL_GUARDED_BY(*loop_) = false;
+  // What the previous leader has sent, until lessor_ has loaded the leases.
+  std::vector<Lessor::Deadline> received_deadlines_ ABSL_GUARDED_BY(*loop_);
+  absl::Duration received_at_ ABSL_GUARDED_BY(*loop_);
 
   const std::unique_ptr<Loop> loop_;
 };

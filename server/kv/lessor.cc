@@ -153,6 +153,28 @@ void Lessor::Retry(const std::vector<Lease>& expired, absl::Duration now) {
   }
 }
 
+std::vector<Lessor::Deadline> Lessor::TtlDeadlines() const {
+  std::vector<Deadline> deadlines;
+  for (const auto& [id, entry] : leases_) {
+    if (IsTtlLease(entry.lease)) deadlines.push_back({id, entry.lease.granted, entry.deadline});
+  }
+  return deadlines;
+}
+
+void Lessor::AdoptTtlDeadlines(const std::vector<Deadline>& deadlines, absl::Duration now) {
+  for (const Deadline& deadline : deadlines) {
+    const auto at = leases_.find(deadline.id);
+    if (at == leases_.end()) continue;
+    Entry& entry = at->second;
+    // Closing a TTL lease changes `granted`, so the end of its window is never taken for its
+    // expiry.
+    if (entry.lease.granted != deadline.granted || !IsTtlLease(entry.lease)) continue;
+    if (entry.expiring || entry.deadline <= deadline.at) continue;
+    COVER("lease.ttl_deadline_adopted");
+    MoveDeadline(entry, deadline.at, now);
+  }
+}
+
 std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
   std::vector<Lease> due;
   while (due.size() < max && !checkpoint_schedule_.empty() &&
@@ -176,8 +198,12 @@ std::vector<Lease> Lessor::TakeCheckpoints(absl::Duration now, size_t max) {
 }
 
 void Lessor::SetDeadline(Entry& entry, absl::Duration left, absl::Duration now) {
+  MoveDeadline(entry, now + WithDriftMargin(left), now);
+}
+
+void Lessor::MoveDeadline(Entry& entry, absl::Duration deadline, absl::Duration now) {
   deadlines_.erase({entry.deadline, entry.lease.id});
-  entry.deadline = now + WithDriftMargin(left);
+  entry.deadline = deadline;
   deadlines_.emplace(entry.deadline, entry.lease.id);
   ScheduleCheckpoint(entry, now);
 }

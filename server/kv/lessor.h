@@ -11,7 +11,9 @@
 // may overlap. Data, and leases that are renewed in time, don't depend on clocks.
 //
 // Keys with a TTL share "TTL leases" (ttl_leases.h). Such a lease is first open to new keys for a
-// short window, and while it is open, its deadline is the end of that window.
+// short window, and while it is open, its deadline is the end of that window. Nobody can renew a
+// TTL lease, so any leader's deadline for it is safe. A leader that transfers its leadership
+// therefore hands those deadlines to its successor, outside the log.
 //
 // All times are Runtime::UnslewedUptime values. Not thread-safe; owned by LeaseManager.
 #pragma once
@@ -77,6 +79,16 @@ class Lessor {
   std::vector<Lease> TakeExpired(absl::Duration now, size_t max);
   void Retry(const std::vector<Lease>& expired, absl::Duration now);
 
+  struct Deadline {
+    int64_t id = 0;
+    uint64_t granted = 0;  // Lease::granted
+    absl::Duration at;
+  };
+  // Returns the deadlines of all TTL leases, including overdue ones, from the shortest TTL on.
+  std::vector<Deadline> TtlDeadlines() const;
+  // Adopts an earlier leader's deadlines of TTL leases, wherever they are sooner than this one's.
+  void AdoptTtlDeadlines(const std::vector<Deadline>& deadlines, absl::Duration now);
+
   // Returns up to `max` leases that need a checkpoint. A failed checkpoint needs no retry: the next
   // one follows at its regular time.
   std::vector<Lease> TakeCheckpoints(absl::Duration now, size_t max);
@@ -94,6 +106,7 @@ class Lessor {
     uint64_t checkpoints_cleared = 0;  // How many of those a renewal has since cleared in the log.
   };
   void SetDeadline(Entry& entry, absl::Duration left, absl::Duration now);
+  void MoveDeadline(Entry& entry, absl::Duration deadline, absl::Duration now);
   void ScheduleCheckpoint(Entry& entry, absl::Duration now);
   void Unschedule(const Entry& entry);
 

@@ -166,6 +166,7 @@ void Node::MakeReplica(MemberData data) {
     if (leader != id) return;
     for (const auto& task : tasks_) task->OnBecameLeader();
   };
+  parts.on_transfer = [this] { leases_->OnTransfer(); };
   parts.on_committed = [this](const Entry& entry) { leases_->OnCommitted(entry); };
   parts.metrics = config_.metrics;
   replica_ = std::make_unique<Replica>(std::move(self), std::move(options), std::move(parts),

@@ -16,6 +16,7 @@ namespace {
 namespace pb = kvd::internal;
 
 constexpr absl::Duration kVerifyTimeout = absl::Seconds(3);
+constexpr absl::Duration kTellTimeout = absl::Seconds(3);
 // If the sender of a raft::Removed message does not confirm it, further such messages are ignored
 // for this long.
 constexpr absl::Duration kVerifyRetryDelay = absl::Seconds(1);
@@ -171,6 +172,14 @@ void PeerDirectory::AskLeader(const char* method, std::string body, absl::Durati
                loop_.Answer(call->caller, std::move(answer));
                leader_calls_.erase(call);
              }));
+}
+
+void PeerDirectory::Tell(MemberId member, const char* method, const std::string& body) {
+  auto request = NewForward<pb::LeaderCall>(self_, member);
+  request.set_body(body);
+  for (const std::string& url : AddressOf(member).AllUrls()) {
+    network_.Call(url, method, request.SerializeAsString(), kTellTimeout, [](const auto&) {});
+  }
 }
 
 void PeerDirectory::OnLeaderChange(MemberId leader) {

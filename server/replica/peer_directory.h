@@ -46,6 +46,8 @@ class PeerDirectory {
   // Implements Replica::AskLeader. A leader must be known.
   void AskLeader(const char* method, std::string body, absl::Duration deadline,
                  PeerCompletion caller);
+  // Implements Replica::TellSuccessor, by calling every URL of `member`.
+  void Tell(MemberId member, const char* method, const std::string& body);
   // Fails pending AskLeader calls to previous leaders, because such calls may hang.
   void OnLeaderChange(MemberId leader);
 

@@ -349,6 +349,13 @@ void Replica::AnswerAsLeader(const char* method, Network::Serve serve) {
       });
 }
 
+void Replica::TellSuccessor(const char* method, std::string body) {
+  loop_->Post([this, method, body = std::move(body)] {
+    loop_->AssertCurrent();
+    peers_->Tell(last_successor_, method, body);
+  });
+}
+
 void Replica::OnEnvelope(raft::Envelope envelope) {
   if (quarantined_.contains(envelope.from)) return;
   if (std::holds_alternative<raft::Removed>(envelope.message)) {
@@ -525,6 +532,10 @@ void Replica::OnStatusChange(const raft::CoreStatus& status) {
   if (status.removed) spdlog::warn("raft: this member was removed from the cluster");
   peers_->SetMembers(status.members);
   health_stats_->OnStatusChange(status);
+  if (status.successor != 0) {
+    last_successor_ = status.successor;
+    if (parts_.on_transfer) parts_.on_transfer();
+  }
   const MemberId before = leader();
   board_->PublishCore(status, loop_->Now());
   if (status.leader == before) return;

@@ -108,6 +108,10 @@ class Replica {
   void AskLeader(const char* method, std::string body, absl::Duration timeout,
                  Network::CallDone done);
   void AnswerAsLeader(const char* method, Network::Serve serve);
+  // Calls `method` on the target of this member's latest leadership transfer, also during shutdown.
+  // The handler is one of AnswerAsLeader, and may run before the target leads. Its answer is
+  // ignored.
+  void TellSuccessor(const char* method, std::string body);
 
   // Adds URLs at which `member` has responded but which the configuration lacks. `urls` must not be
   // empty. They are fully trusted, so they must never come from an incoming request.
@@ -219,6 +223,7 @@ class Replica {
   uint32_t proposed_version_ ABSL_GUARDED_BY(*loop_) = 0;
   Term version_check_term_ ABSL_GUARDED_BY(*loop_) = 0;
   Index reported_commit_ ABSL_GUARDED_BY(*loop_) = 0;  // The last index passed to on_committed.
+  MemberId last_successor_ ABSL_GUARDED_BY(*loop_) = 0;
   std::optional<Shutdown> shutdown_ ABSL_GUARDED_BY(*loop_);
   std::set<MemberId> quarantined_ ABSL_GUARDED_BY(*loop_) = options_.quarantined;
 

@@ -80,6 +80,9 @@ struct ReplicaParts {
   // Called on the raft loop for every leader change, in order, with 0 if no leader is known.
   // term(), leader() and Status() already return the new values. May be empty.
   std::function<void(MemberId leader)> on_leader_change;
+  // Called on the raft loop when this leader begins to transfer its leadership, and possibly again
+  // during the transfer. May be empty.
+  std::function<void()> on_transfer;
   // On the leader, called once for each committed entry that is not applied yet, in log order. Runs
   // on the raft loop. May be empty.
   std::function<void(const Entry&)> on_committed;

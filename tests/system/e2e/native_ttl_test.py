@@ -2,11 +2,14 @@
 
 import time
 
+import pytest
+
 from kvdtest.cluster import await_condition
 from kvdtest.users import DENIED, READWRITE, Client
 
 GRPC_DEFAULT_MESSAGE_BYTES = 4 << 20
 NOT_FOUND = "5"
+KEY_NOT_FOUND = 8  # The exit code of kvctl.
 
 
 def put(client, key, ttl):
@@ -96,3 +99,25 @@ def test_locks_ignore_shared_leases(new_cluster):
     lease = put(client, "a", 2**20)
     for method in "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign":
         assert "grant a lease" in str(client.ask(method, name="lock", lease=lease))
+
+
+@pytest.mark.parametrize("cause", ["move-leader", "restart"])
+def test_a_key_expires_although_the_leader_keeps_changing(cluster, cause):
+    sent = time.monotonic()
+    cluster.kvctl("put", "a", "v", "--ttl=4")
+
+    def expired_before_next_transfer():
+        leader = cluster.leader()
+        if cluster.kvctl("get", "a", check=False).returncode == KEY_NOT_FOUND:
+            return True
+        if cause == "restart":
+            leader.stop()
+            leader.start()
+            cluster.await_healthy()
+        else:
+            successor = next(member for member in cluster.members if member is not leader)
+            cluster.kvctl("move-leader", successor.name, check=False)
+        return False
+
+    await_condition("the key to expire", expired_before_next_transfer)
+    assert time.monotonic() - sent >= 4

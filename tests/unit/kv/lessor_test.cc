@@ -6,6 +6,7 @@
 #include <map>
 #include <vector>
 
+#include "server/kv/ttl_leases.h"
 #include "tests/support/seed.h"
 #include "tests/unit/kv/machine_fixture.h"
 
@@ -156,6 +157,36 @@ TEST_CASE("a lease that is renewed in time is never checkpointed") {
     CHECK(lessor.TakeCheckpoints(absl::Seconds(second), 10).empty());
     CHECK_FALSE(lessor.Renew(1, absl::Seconds(second))->clears);
   }
+}
+
+TEST_CASE(
+    "a successor adopts the deadlines of keys with a TTL, but gives other leases their grace") {
+  constexpr int64_t kId = int64_t{0x6b74746c} << 32;
+  const auto ttl_lease = [](int64_t id, int64_t remaining, uint64_t granted) {
+    return Lease{.id = id,
+                 .ttl = 20,
+                 .remaining = remaining,
+                 .granted = granted,
+                 .owner = std::string(kTtlLeaseOwner)};
+  };
+  Lessor leader(kElection);
+  for (const Lease& lease : {MakeLease(1, 20), ttl_lease(kId, 20, 1), ttl_lease(kId + 1, 0, 1)}) {
+    leader.Granted(lease, absl::ZeroDuration());
+  }
+  std::vector<Lessor::Deadline> deadlines = leader.TtlDeadlines();
+  CHECK(deadlines.size() == 2);
+  deadlines.push_back({1, 1, absl::ZeroDuration()});
+
+  // The open lease has been closed in the meantime, so the end of its window no longer applies.
+  Lessor successor(kElection);
+  const absl::Duration now = absl::Seconds(15);
+  successor.Begin({MakeLease(1, 20), ttl_lease(kId, 20, 1), ttl_lease(kId + 1, 20, 2)}, now);
+  successor.AdoptTtlDeadlines(deadlines, now);
+  successor.AdoptTtlDeadlines({{kId, 1, absl::Seconds(25)}}, now);  // A delayed duplicate.
+  CHECK(successor.TakeExpired(absl::Seconds(20), 10).empty());
+  CHECK(Ids(successor.TakeExpired(absl::Milliseconds(20'100), 10)) == std::vector{kId});
+  CHECK(successor.TakeExpired(absl::Seconds(36), 10).empty());
+  CHECK(successor.TakeExpired(absl::Seconds(37), 10).size() == 2);
 }
 
 // Leaders change at random, every few minutes. Their clocks run up to 0.5 % too fast or too slow.

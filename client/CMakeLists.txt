@@ -44,7 +44,7 @@ kv_module(kvctl COLD
        kvctl/offline/host_secrets.cc kvctl/cli/suggestions.cc
        kvctl/cli/supervisor.cc
        kvctl/commands/import_tree.cc kvctl/output/config_tree.cc kvctl/remote/bulk_writes.cc
-       kvctl/commands/txn_requests.cc kvctl/commands/watch_reload.cc
+       kvctl/commands/txn_requests.cc kvctl/commands/watch_reload.cc kvctl/offline/settings_text.cc
   DEPS kv_client kv_command_line kv_storage_etcd fmt::fmt nlohmann_json::nlohmann_json Threads::Threads
        kv_password_hash kv_ops_backup kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp
        ZLIB::ZLIB CLI11::CLI11 kv_recovery_plan kv_yaml)

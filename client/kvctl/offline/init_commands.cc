@@ -1,6 +1,5 @@
 // The commands `kvctl init`, `kvctl retire` and `kvctl cert ca|host|client|renew|revoke`.
 #include <fmt/ranges.h>
-#include <yaml-cpp/yaml.h>
 
 #include <algorithm>
 #include <filesystem>
@@ -18,6 +17,7 @@
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/cluster_folder.h"
 #include "client/kvctl/offline/host_secrets.h"
+#include "client/kvctl/offline/settings_text.h"
 #include "storage/objects/object_store.h"
 
 namespace kv::kvctl {
@@ -107,22 +107,13 @@ std::string Bracketed(const std::string& host) {
   return host.find(':') == host.npos ? host : "[" + host + "]";
 }
 
-std::string SettingLine(std::string_view name, const std::string& value) {
-  return fmt::format("{}: {}\n", name, YAML::Dump(YAML::Node(value)));
-}
-
 // Adapts the text of a kvd.yaml to `host`, by filling in that host's peer URL.
-std::string SettingsFor(const std::string& host, std::string_view settings) {
-  std::string text;
-  for (const std::string& line : Split(Trim(settings), '\n')) {
-    // Drop the settings that identify the host from which the text was copied. If the new member
-    // kept them, it would replace that host's member.
-    if (line.starts_with("name:") || line.starts_with("advertise-client-urls:")) continue;
-    text += line.starts_with(kOwnPeerUrlSetting)
-                ? SettingLine(kOwnPeerUrlSetting, Url{host, 2380}.Text())
-                : line + "\n";
-  }
-  return text;
+absl::StatusOr<std::string> SettingsFor(const std::string& host, std::string_view settings) {
+  // Drop the settings that identify the host from which the text was copied. If the new member kept
+  // them, it would replace that host's member.
+  ASSIGN_OR_RETURN(std::string text, WithSetting(settings, "name", std::nullopt));
+  ASSIGN_OR_RETURN(text, WithSetting(text, "advertise-client-urls", std::nullopt));
+  return WithSetting(text, kOwnPeerUrlSetting, Url{host, 2380}.Text());
 }
 
 std::string NewSettings(const InitArguments& arguments, std::vector<std::string> hosts) {
@@ -196,7 +187,8 @@ absl::StatusOr<std::string> WriteCluster(const InitArguments& arguments,
     RETURN_IF_ERROR(folder.Write(directory + "/root.password", hash));
     RETURN_IF_ERROR(folder.Write(directory + "/peer.secret", peer));
     RETURN_IF_ERROR(folder.Write(directory + "/backup.key", backup));
-    RETURN_IF_ERROR(folder.Write(directory + "/kvd.yaml", SettingsFor(host, settings)));
+    ASSIGN_OR_RETURN(const std::string own, SettingsFor(host, settings));
+    RETURN_IF_ERROR(folder.Write(directory + "/kvd.yaml", own));
     ASSIGN_OR_RETURN(expires, IssueForHost(arguments, folder, host));
   }
   return expires;
@@ -274,26 +266,36 @@ Outcome CreateCaOnly(const CaArguments& arguments) {
 absl::Status EditJoin(const ClusterFolder& folder, const std::string& file, const std::string& host,
                       bool adds) {
   if (!folder.Has(file)) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(file)));
-  std::string text;
-  bool listed = false;
-  for (std::string line : Split(Trim(settings), '\n')) {
-    if (line.starts_with("join: ") && !line.starts_with("join: [") && line.find('#') == line.npos) {
-      std::erase_if(line, [](char c) { return c == '"' || c == '\'' || c == ' '; });
-      std::vector<std::string> hosts = SplitAtCommas(line.substr(line.find(':') + 1));
-      if (std::ranges::count(hosts, Bracketed(host)) == 0) hosts.push_back(Bracketed(host));
-      if (!adds) std::erase(hosts, Bracketed(host));
-      text += SettingLine("join", fmt::to_string(fmt::join(hosts, ",")));
-      listed = true;
-    } else if (line != "initial-cluster-state: new") {
-      text += line + "\n";
-    }
-  }
-  if (!listed) {
+  ASSIGN_OR_RETURN(std::string text, ReadWholeFile(folder.Path(file)));
+  ASSIGN_OR_RETURN(const YamlNode settings, LoadYaml(text));
+  if (const YamlNode* join = settings.Find("join"); join != nullptr && !join->IsNull()) {
+    std::vector<std::string> hosts = SplitAtCommas(join->text);
+    for (const YamlNode& item : join->items) hosts.push_back(item.text);
+    if (std::ranges::count(hosts, Bracketed(host)) == 0) hosts.push_back(Bracketed(host));
+    if (!adds) std::erase(hosts, Bracketed(host));
+    ASSIGN_OR_RETURN(text, WithSetting(text, "join", fmt::to_string(fmt::join(hosts, ","))));
+  } else {
     Warn(fmt::format("cannot edit `join` in {}; {} {} by hand", folder.Path(file),
                      adds ? "add" : "remove", host));
   }
+  const YamlNode* const state = settings.Find("initial-cluster-state");
+  if (state != nullptr && state->text == "new") {
+    ASSIGN_OR_RETURN(text, WithSetting(text, state->key, std::nullopt));
+  }
   return folder.Write(file, text);
+}
+
+// Fails if kvctl can't edit the kvd.yaml of some host. Call it before changing any file.
+absl::Status CheckSettingsEditable(const ClusterFolder& folder) {
+  for (const std::string& host : folder.List("hosts")) {
+    const std::string file = "hosts/" + host + "/kvd.yaml";
+    if (!folder.Has(file)) continue;
+    ASSIGN_OR_RETURN(const std::string text, ReadWholeFile(folder.Path(file)));
+    absl::Status status = WithSetting(text, "join", host).status();
+    status.Update(SettingsFor(host, text).status());
+    if (!status.ok()) return FailedPrecondition("{}: {}", folder.Path(file), Message(status));
+  }
+  return absl::OkStatus();
 }
 
 absl::Status CopyInFolder(const ClusterFolder& folder, const std::string& from,
@@ -318,7 +320,8 @@ absl::StatusOr<std::string> CopyHost(const ClusterFolder& folder, const Certific
   }
   // Write kvd.yaml last, because its presence marks the host's folder as complete.
   ASSIGN_OR_RETURN(const std::string settings, ReadWholeFile(folder.Path(from + "kvd.yaml")));
-  RETURN_IF_ERROR(folder.Write(to + "kvd.yaml", SettingsFor(host.name, settings)));
+  ASSIGN_OR_RETURN(const std::string own, SettingsFor(host.name, settings));
+  RETURN_IF_ERROR(folder.Write(to + "kvd.yaml", own));
   return fmt::format(
       "Copied the settings and secrets of {}, and added {} to `join` in each kvd.yaml.\n"
       "{}Then copy kvd.yaml to each other host. If a host is lost, remove it with \"kvctl "
@@ -337,6 +340,9 @@ Outcome IssueHostCertificate(const HostArguments& arguments) {
   };
   const std::vector<CertificateHolder> holders = folder.Holders();
   const auto model = std::ranges::find_if(holders, has_settings);
+  if (!std::ranges::all_of(hosts, [&](const std::string& name) { return has_settings({name}); })) {
+    RETURN_IF_ERROR(CheckSettingsEditable(folder));
+  }
   for (const std::string& name : hosts) {
     const CertificateHolder host{name};
     ASSIGN_OR_RETURN(const std::string expires, IssueForHost(arguments, folder, name));
@@ -519,6 +525,7 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   }
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
+  RETURN_IF_ERROR(CheckSettingsEditable(folder));
   // Generate secrets only on the first run, and reuse them if the command is repeated. The file
   // retiring/hosts records which hosts the first run was for.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));

@@ -386,6 +386,29 @@ def test_the_files_fit_the_package_and_only_the_operator_has_the_key_of_the_ca(u
     assert "initial-cluster-state" not in settings
 
 
+def test_a_new_host_gets_the_same_settings_however_they_were_saved():
+    clean = "# Ours.\nname: a\njoin: a\ninitial-cluster-state: new\ninitial-advertise-peer-urls: http://a:2380\n"
+    run("kvctl init a; mv kvd-cluster original")
+
+    def add_host(text, succeeds=True):
+        run("rm -rf kvd-cluster; cp -a original kvd-cluster")
+        (FOLDER / "hosts/a/kvd.yaml").write_bytes(text.encode())
+        return run("kvctl cert host b", succeeds)
+
+    for text in (
+        clean.replace("\n", "\r\n"),
+        "\ufeff" + clean.replace("\n", "\n  "),
+        clean.replace("join: a", "join:\n  - a").replace("new", '"new"  # Once.').replace("name:", '"name":'),
+    ):
+        add_host(text)
+        added = (FOLDER / "hosts/b/kvd.yaml").read_text()
+        assert yaml.safe_load(added) == {"join": "a,b", "initial-advertise-peer-urls": "http://b:2380"}
+        assert added.startswith("# Ours.")
+    for text in clean + "---\njoin: c\n", "{name: a, join: a}":
+        assert "hosts/a/kvd.yaml: line " in add_host(text, succeeds=False)
+        assert not (FOLDER / "hosts/b").exists()
+
+
 def test_a_new_host_enters_every_list_and_a_certificate_keeps_its_names():
     run("kvctl init fd00::1 --san old.example; echo 'name: first' >> kvd-cluster/hosts/fd00::1/kvd.yaml")
     run("kvctl cert host b c; kvctl cert host fd00::1 --san new.example")

@@ -215,7 +215,10 @@ class Parser {
     // CLI11 reads `-y=false` as `-y -=false`. Define a fake option `-=` that passes its value to
     // the previous flag.
     app_.add_option("-=")->trigger_on_parse()->each([this](const std::string& value) {
-      if (value.ends_with(kShortFlagGuard)) return SetFlag(*last_flag_, Unguarded('=' + value));
+      if (value.ends_with(kShortFlagGuard)) {
+        arguments_.Set(last_flag_->field, "", Source::kDefault);  // Undoes the bare `-y`.
+        return SetFlag(*last_flag_, Unguarded('=' + value));
+      }
       error_.Update(UnknownFlag(arguments_, global_, "-=" + Unguarded(value)));
     });
 

@@ -171,6 +171,7 @@ Outcome ExportTree(const ExportArguments& arguments) {
   request.set_revision(arguments.rev);
   request.set_serializable(serializable);
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
+  WarnOfPattern(session, kvd::KeyRange::Prefix(prefix));
   const auto refuse = [&](std::string_view reason) {
     return Fail(kBadFeature,
                 fmt::format("cannot export a tree, because {}. Export JSON lines instead:\n"
@@ -217,6 +218,7 @@ Outcome RunExport(const ExportArguments& arguments) {
   request.set_serializable(serializable || arguments.skip_unreadable);
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
 
+  if (arguments.prefix) WarnOfPattern(session, {request.key(), request.range_end()});
   std::optional<Pages> pages(std::in_place, session.rpc(), request, session.call_options());
   pages->ShowProgress();
   ExportedLines lines(session, request.serializable());

@@ -4,6 +4,7 @@
 #include <sys/stat.h>
 
 #include "absl/time/clock.h"
+#include "base/wildcard_hint.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/owner_env.h"
@@ -70,7 +71,7 @@ std::optional<int64_t> SavedTtl(const Mvcc& store, int64_t id) {
 Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
   const std::string& prefix = arguments.prefix;
   const KeyRange range = KeyRange::FromRequest(prefix, EndOfPrefix(prefix));
-  return WithScratchState(job, arguments.scratch_dir, [&range](backup::Replay& replay) -> Outcome {
+  return WithScratchState(job, arguments.scratch_dir, [&](backup::Replay& replay) -> Outcome {
     const View view = replay.store().Latest();
     KeyIterator iterator = view.NewIterator(range, Direction::kAscending);
     int64_t keys = 0;
@@ -82,6 +83,7 @@ Outcome ExportBackup(const BackupExportArguments& arguments, ReplayJob& job) {
       if (Interrupted()) return Fail(kInterrupted, "interrupted; the export is incomplete");
     }
     if (!iterator.status().ok()) return Fail(kError, Message(iterator.status()));
+    if (const std::string hint = WildcardHint(prefix); keys == 0 && !hint.empty()) Warn(hint);
     if (FlushOutput().ok()) fmt::print(stderr, "Exported {} keys.\n", keys);
     return kOk;
   });

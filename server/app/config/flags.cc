@@ -9,7 +9,9 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
+#include "base/log_limit.h"
 #include "base/status.h"
+#include "base/wildcard_hint.h"
 #include "base/yaml.h"
 #include "server/raft/members.h"
 
@@ -176,6 +178,17 @@ FlagResult ReadStorageQuota(std::string_view text, int64_t& target) {
           "exceeded\"; note that the value is in bytes"};
 }
 
+// A `*` is legal in a key, so a prefix that looks like a glob pattern only causes a warning.
+FlagResult ReadPrefixQuotas(std::string_view text, std::vector<Quota>& target) {
+  RETURN_IF_ERROR(ReadDeclaredQuotas(text, target));
+  for (const Quota& quota : target) {
+    if (const std::string hint = WildcardHint(quota.prefix); !hint.empty()) {
+      return {absl::OkStatus(), fmt::format("prefix {}: {}", QuoteForLog(quota.prefix), hint)};
+    }
+  }
+  return absl::OkStatus();
+}
+
 absl::Status ReadMaxConcurrentStreams(std::string_view text, Config& config) {
   if (ParseInteger(text) == 0) return absl::OkStatus();  // 0 means no limit.
   return ReadNumber<uint32_t>(text, 1, UINT32_MAX, "", config.services.http.concurrent_streams_max);
@@ -288,7 +301,7 @@ Flags UsedFlags(Config& config) {
        "true, unless there is a CPU limit or only one CPU", kLimits},
       {"quota-backend-bytes", Into(config.services.quota_bytes, ReadStorageQuota).OrSize(),
        "maximum size of the data, such as 2Gi; 0 means 40% of the disk", "0", kLimits, kReloads},
-      {"quotas", Into(config.services.quotas, ReadDeclaredQuotas).As(cli::Type::kString),
+      {"quotas", Into(config.services.quotas, ReadPrefixQuotas).As(cli::Type::kString),
        "per-prefix quotas in YAML: {/shop/: {bytes: 1GiB, keys: 1000, writes-per-second: 50}}",
        "none", kLimits, kReloads},
       {"public-quota-prefixes", Into(config.services.public_quota_prefixes),

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.programs import alias
 from kvdtest.terminal import Terminal
@@ -145,6 +146,8 @@ def test_a_pattern_in_place_of_a_prefix_gets_a_hint(store):
         0: [
             "get /shop/* --prefix",
             "del /shop/* --prefix",
+            "export /shop/* --prefix",
+            "export --tree /shop/*/",
             "tree /shop/*",
             "diff /shop/* --rev 1",
             "find /shop/* a",
@@ -162,6 +165,16 @@ def test_a_pattern_in_place_of_a_prefix_gets_a_hint(store):
     store.run("put /dns/* 1")
     assert store.run("role grant-permission r read /dns/*") == "Role r updated\n"
     assert store.run("get /dns/* --prefix") == "/dns/*\n1\n"
+
+
+def test_a_pattern_in_a_declared_quota_or_permission_gets_the_hint_too(new_cluster, folder):
+    (folder / "root").write_text("root-password")
+    (folder / "users").write_text("ann: {read: [/shop/*]}")
+    flags = [f"--auth-root-password-file={folder}/root", f"--auth-users-file={folder}/users"]
+    (member,) = new_cluster(1, [*flags, "--bcrypt-cost=4", "--quotas={/carts/*: {keys: 5}}"]).members
+    member.start()
+    for prefix in "/shop/*", "/carts/*":
+        await_condition("the hint", lambda: f'"{prefix}": `*` is not a wildcard here' in member.log())
 
 
 def test_a_flag_that_would_be_ignored_is_refused(store):

@@ -7,7 +7,9 @@
 #include <functional>
 #include <set>
 
+#include "base/log_limit.h"
 #include "base/new_password.h"
+#include "base/wildcard_hint.h"
 #include "proto/internal/report.pb.h"
 #include "server/api/rpc/errors.h"
 #include "server/kv/kv_store.h"
@@ -29,6 +31,21 @@ constexpr absl::Duration kUsersReadyTimeout = absl::Seconds(15);
 
 LocalIdentity IdentityOf(const Replica& replica) {
   return {.cluster_id = replica.cluster_id(), .member_id = replica.id()};
+}
+
+// A `*` is legal in a key, so a prefix that looks like a glob pattern only causes a warning.
+absl::Status CheckNoPatterns(const UserDeclaration& declared) {
+  for (const UserDeclaration::User& user : declared.users()) {
+    for (const auto* prefixes : {&user.read(), &user.readwrite()}) {
+      for (const std::string& prefix : *prefixes) {
+        const std::string hint = WildcardHint(prefix);
+        if (hint.empty()) continue;
+        return InvalidArgument("user {}, prefix {}: {}", QuoteForLog(user.name()),
+                               QuoteForLog(prefix), hint);
+      }
+    }
+  }
+  return absl::OkStatus();
 }
 
 void WarnIfNew(absl::Status& last, const absl::Status& error) {
@@ -142,6 +159,7 @@ void UserReconciler::Poll() {
       std::make_shared<const File>(auth::ReadUsersFile(parts_.options.auth, parts_.sources));
   const absl::Status error = file->ok() ? (*file)->password_error : file->status();
   WarnIfNew(file_error_, absl::IsNotFound(file->status()) ? absl::OkStatus() : error);
+  if (file->ok()) WarnIfNew(pattern_warning_, CheckNoPatterns((*file)->declared));
 
   const auto exists = [&state](const auto& user) { return IsDeclared(*state, user.name()); };
   const bool ready = !file->ok() || std::ranges::all_of((*file)->declared.users(), exists);

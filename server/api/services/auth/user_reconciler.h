@@ -63,8 +63,8 @@ class UserReconciler {
 
   // Only `loop_` uses these four fields.
   bool reconciling_ = false;
-  absl::Status file_error_, reconcile_error_;  // The last errors, to log each once.
-  std::map<std::string, Verified> verified_;   // Caches HashFor by user, to avoid rerunning bcrypt.
+  absl::Status file_error_, reconcile_error_, pattern_warning_;  // Kept to log each only once.
+  std::map<std::string, Verified> verified_;  // Caches HashFor by user, to avoid rerunning bcrypt.
 
   mutable Mutex mutex_;
   std::shared_ptr<const File> file_ ABSL_GUARDED_BY(mutex_) =

@@ -92,7 +92,7 @@ class Cli:
         return terminal
 
     def put(self, pairs):
-        lines = (json.dumps({"key": b64(key), "value": b64(value)}) + "\n" for key, value in pairs.items())
+        lines = (json.dumps({"key": b64(k), "value": b64(v), "version": 1}) + "\n" for k, v in pairs.items())
         self.run_kvctl("import", "-", stdin="".join(lines))
         return self.revision()
 

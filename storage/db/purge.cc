@@ -122,9 +122,10 @@ class RocksPurge final : public PurgePass {
     if (table == tables.end() || table->being_compacted) return AwaitsCompactions();
     RETURN_IF_ERROR(CheckRoomToCopy(step_bytes + table->size, spare_bytes_));
     // Add 0.5 because RocksDB rounds down when it converts the fraction back to a number of files.
-    RETURN_IF_ERROR(SetBlobGcCutoff(std::min((step_files + 0.5) / total_files, 1.0)));
+    RETURN_IF_ERROR(
+        config_.convert(SetBlobGcCutoff(db_, std::min((step_files + 0.5) / total_files, 1.0))));
     Result step = Rewrite(*table, bytes_left);
-    RETURN_IF_ERROR(SetBlobGcCutoff(0));
+    RETURN_IF_ERROR(config_.convert(SetBlobGcCutoff(db_, 0)));
     return step;
   }
 
@@ -177,12 +178,6 @@ class RocksPurge final : public PurgePass {
     return PurgeStep{.bytes_left = bytes_left};
   }
 
-  absl::Status SetBlobGcCutoff(double share) {
-    return config_.convert(
-        db_.SetOptions({{"enable_blob_garbage_collection", fmt::to_string(share > 0)},
-                        {"blob_garbage_collection_age_cutoff", fmt::to_string(share)}}));
-  }
-
   std::vector<Table> Tables() const {
     std::vector<Table> tables;
     db_.GetLiveFilesMetaData(&tables);
@@ -215,6 +210,11 @@ class RocksPurge final : public PurgePass {
 };
 
 }  // namespace
+
+rocksdb::Status SetBlobGcCutoff(rocksdb::DB& db, double share) {
+  return db.SetOptions({{"enable_blob_garbage_collection", fmt::to_string(share > 0)},
+                        {"blob_garbage_collection_age_cutoff", fmt::to_string(share)}});
+}
 
 std::unique_ptr<PurgePass> NewRocksPurge(RocksPurgeOptions config) {
   return std::make_unique<RocksPurge>(std::move(config));

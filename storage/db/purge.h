@@ -19,7 +19,11 @@ struct RocksPurgeOptions {
   std::function<absl::Status(rocksdb::ColumnFamilyHandle*)> start_compaction;
   // Converts a RocksDB status, and reports corruption to the database's owner.
   std::function<absl::Status(const rocksdb::Status&)> convert;
+  std::shared_ptr<const void> token;  // Held by the pass, so the database can tell that one exists.
 };
+
+// Makes compactions move the live values out of this share of the blob files, oldest first.
+rocksdb::Status SetBlobGcCutoff(rocksdb::DB& db, double share);
 
 std::unique_ptr<PurgePass> NewRocksPurge(RocksPurgeOptions config);
 

@@ -966,13 +966,12 @@ class RocksDatabase : public Database {
          .families = open_->families,
          .write_ahead_log = write_ahead_log_,
          .start_compaction = std::bind_front(&RocksDatabase::StartCompaction, this),
-         .convert = [this](const auto& status) {
-           return open_->ConvertStatus(status, "compact");
-         }});
+         .convert = [this](const auto& status) { return open_->ConvertStatus(status, "compact"); },
+         .token = purge_token_});
   }
 
   absl::Status CompactForReads() override {
-    RETURN_IF_ERROR(MergeSmallHistoryFiles());
+    RETURN_IF_ERROR(MergeSmallFiles());
     if (open_->seeks == 0) return absl::OkStatus();
     rocksdb::ColumnFamilyMetaData files;
     open_->db->GetColumnFamilyMetaData(open_->families.front(), &files);
@@ -1084,15 +1083,25 @@ class RocksDatabase : public Database {
     return CompactFiles(family, {newest_first.back().name}, files.levels.back().level);
   }
 
-  absl::Status MergeSmallHistoryFiles() {
+  absl::Status MergeSmallFiles() {
     if (write_ahead_log_ || open_->compaction_lacked_space || !CanCompact()) {
       return absl::OkStatus();
     }
-    rocksdb::ColumnFamilyMetaData files;
-    open_->db->GetColumnFamilyMetaData(open_->families.back(), &files);
-    const std::optional<SmallFiles> small = FindSmallFiles(files);
-    if (!small) return absl::OkStatus();
-    return CompactFiles(open_->families.back(), small->names, small->level);
+    // A purge would miss old data that a merge has moved to a new file.
+    if (purge_token_.use_count() > 1) return absl::OkStatus();
+    rocksdb::ColumnFamilyMetaData history;
+    open_->db->GetColumnFamilyMetaData(open_->families.back(), &history);
+    if (const std::optional<SmallFiles> small = FindSmallFiles(history)) {
+      RETURN_IF_ERROR(CompactFiles(open_->families.back(), small->names, small->level));
+    }
+    rocksdb::ColumnFamilyMetaData state;
+    open_->db->GetColumnFamilyMetaData(open_->families.front(), &state);
+    const std::optional<SmallFiles> tables = FindTablesOfSmallBlobFiles(state);
+    if (!tables || !HasRoomToFlush(2 * kBlobMergeBytesMax)) return absl::OkStatus();
+    RETURN_IF_ERROR(open_->ConvertStatus(SetBlobGcCutoff(*open_->db, 1), "compact"));
+    absl::Status status = CompactFiles(open_->families.front(), tables->names, tables->level);
+    status.Update(open_->ConvertStatus(SetBlobGcCutoff(*open_->db, 0), "compact"));
+    return status;
   }
 
   // Blocks until the files are compacted into `level`.
@@ -1120,6 +1129,7 @@ class RocksDatabase : public Database {
   const bool write_ahead_log_ = open_->configured.write_ahead_log;
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
   bool had_huge_key_ = false;
+  const std::shared_ptr<const void> purge_token_ = std::make_shared<bool>();
   bool has_many_wal_files_ =
       std::ranges::count_if(open_->ledger->Files(), [](const LiveFile& file) {
         return file.name.ends_with(".log");

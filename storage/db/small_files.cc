@@ -10,6 +10,7 @@ constexpr uint64_t kSmallFileBytes = uint64_t{128} << 10;
 // A merge waits for kSmallFilesMin files, because its output may be small and get merged again.
 constexpr size_t kSmallFilesMin = 8;
 constexpr size_t kSmallFilesMax = 64;
+constexpr size_t kSmallBlobFilesMin = 32;
 
 }  // namespace
 
@@ -30,6 +31,19 @@ std::optional<SmallFiles> FindSmallFiles(const rocksdb::ColumnFamilyMetaData& fa
     if (run.names.size() >= kSmallFilesMin) return run;
   }
   return std::nullopt;
+}
+
+std::optional<SmallFiles> FindTablesOfSmallBlobFiles(const rocksdb::ColumnFamilyMetaData& family) {
+  const uint64_t bytes = family.size + family.blob_file_size;
+  if (family.blob_file_count < kSmallBlobFilesMin || bytes > kBlobMergeBytesMax ||
+      bytes > family.blob_file_count * kSmallFileBytes) {
+    return std::nullopt;
+  }
+  SmallFiles all{.level = family.levels.back().level, .names = {}};
+  for (const rocksdb::LevelMetaData& level : family.levels) {
+    for (const rocksdb::SstFileMetaData& file : level.files) all.names.push_back(file.name);
+  }
+  return all;
 }
 
 }  // namespace kv

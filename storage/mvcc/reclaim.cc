@@ -98,6 +98,7 @@ absl::Status Mvcc::Reclaim(Space space) {
 }
 
 absl::StatusOr<std::unique_ptr<PurgePass>> Mvcc::Purge() {
+  const MutexLock cleaning(cleanup_mutex_);  // Reclaim may be merging files.
   const MutexLock lock(write_mutex_);
   // Write nothing, just to replace the store's view. The pass can't finish while an old one exists.
   RETURN_IF_ERROR(WriteAndRenewView({}));

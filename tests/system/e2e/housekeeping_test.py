@@ -47,9 +47,14 @@ def test_snapshots_do_not_leave_a_file_each(new_cluster):
     member = cluster.members[0]
     client = Client(member)
     for number in range(100):
-        client.do("KV/Put", key=f"k{number}", value="v")
+        client.do("KV/Put", key=f"k{number}", value="v" * 2000)  # It goes into a blob file.
         with client.open("Maintenance/Snapshot", {}) as call:
             call.read_answer()
-    await_condition("files to be merged", lambda: len(list(member.data_dir.glob("member/state-*/*.sst"))) < 60)
+
+    def count(kind):
+        return len(list(member.data_dir.glob(f"member/state-*/*.{kind}")))
+
+    await_condition("files to be merged", lambda: count("sst") < 60 and count("blob") < 32)
+    assert [pair.value for pair in client.do("KV/Range", key="k", range_end="l").kvs] == [b"v" * 2000] * 100
     history = [client.do("KV/Range", key="k", range_end="l", revision=revision).count for revision in range(2, 102)]
     assert history == list(range(1, 101))

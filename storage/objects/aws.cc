@@ -55,8 +55,10 @@ constexpr ErrorMapping kErrorMappings[] = {
     {"KMS.NotFoundException,KMS.DisabledException", kFailedPrecondition,
      "the KMS key cannot be used", "check that it exists and is enabled"},
     {"401,403", kPermissionDenied, "access denied", "check the credentials and their permissions"},
-    {"BadDigest,RequestTimeout,200,408,429,500,502,503,504", kUnavailable,
-     "the server failed or is overloaded", "if this persists, check its log and free space"},
+    // 520 to 527 are Cloudflare's codes for a failure behind its proxy.
+    {"BadDigest,RequestTimeout,200,408,429,500,502,503,504,520,521,522,523,524,525,526,527",
+     kUnavailable, "the server failed or is overloaded",
+     "if this persists, check its log and free space"},
 };
 constexpr ErrorMapping kDefaultMapping = {
     "", kFailedPrecondition, "the server rejected the request",

@@ -76,7 +76,8 @@ def test_a_folder_with_objects_is_a_backup_even_without_a_readable_head(folder):
 def test_a_restore_outlasts_an_outage_and_can_be_stopped(s3, folder):
     def fail_file_downloads(times):
         failures = itertools.count()
-        s3.fault = lambda r: r.command == "GET" and "/files/0" in r.resource and next(failures) < times and SLOW_DOWN
+        errors = itertools.chain([(520, "")], itertools.repeat(SLOW_DOWN))
+        s3.fault = lambda r: r.command == "GET" and "/files/0" in r.resource and next(failures) < times and next(errors)
 
     with single(flags(s3.url)) as source:
         write(source.start(), "put", "k", "v")

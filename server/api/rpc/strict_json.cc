@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "absl/container/inlined_vector.h"
+#include "absl/strings/numbers.h"
 
 namespace kv::api {
 namespace {
@@ -18,6 +19,12 @@ using google::protobuf::Descriptor;
 using google::protobuf::FieldDescriptor;
 
 constexpr size_t kNameBytesMax = 64;  // Longer than the name of any field.
+
+bool IsInteger(const FieldDescriptor& field) {
+  const FieldDescriptor::CppType type = field.cpp_type();
+  return type == FieldDescriptor::CPPTYPE_INT32 || type == FieldDescriptor::CPPTYPE_INT64 ||
+         type == FieldDescriptor::CPPTYPE_UINT32 || type == FieldDescriptor::CPPTYPE_UINT64;
+}
 
 // Follows the parser's events through the message type. It stops at the first value that has no
 // field, so the type limits the depth of the input.
@@ -38,7 +45,14 @@ class FieldChecker final : public nlohmann::json::json_sax_t {
   bool number_float(number_float_t, const string_t&) override {
     return BeginValue(/*is_object=*/false);
   }
-  bool string(string_t&) override { return BeginValue(/*is_object=*/false); }
+  bool string(string_t& text) override {
+    const FieldDescriptor* field = open_.empty() ? nullptr : open_.back().field;
+    double number = 0;
+    if (field != nullptr && IsInteger(*field) && !absl::SimpleAtod(text, &number)) {
+      return Refuse("field {} must be a whole number, without a unit", Path());
+    }
+    return BeginValue(/*is_object=*/false);
+  }
   bool binary(binary_t&) override { return false; }  // JSON text has no binary values.
 
   bool start_object(size_t) override {

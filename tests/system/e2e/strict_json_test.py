@@ -58,6 +58,8 @@ def test_every_route_names_an_unknown_field_or_query_parameter(client):
     ("method", "body", "cause"),
     [
         ("put", '{"key": "YQ==", "ttl_seconds": 30}', '"ttl_seconds"; the fields of kvd.v1.PutRequest are: key, value'),
+        ("putwithttl", '{"key": "YQ==", "ttl_seconds": "30s"}', "ttl_seconds must be a whole number"),
+        ("putwithttl", r'{"key": "YQ==", "ttl_seconds": "3\n0"}', "ttl_seconds must be a whole number"),
         (
             "batch",
             '{"writes": [{"put": {"key": "YQ=="}}, {"put": {"key": "Yg==", "if_mod_revision": 0}}]}',

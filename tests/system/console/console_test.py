@@ -377,7 +377,7 @@ def test_keys_are_taken_as_typed_unless_the_user_asks_for_escapes(console):
 def test_ordinary_text_is_shown_as_text_and_hidden_characters_are_not(console):
     page, member, client = console.start()
     scotland = "🏴" + "".join(chr(0xE0000 + ord(letter)) for letter in "gbsct\x7f")
-    ordinary = f"❤\ufe0f 👩🏽\u200d💻 🏳\ufe0f\u200d🌈 1\ufe0f\u20e3 {scotland} می\u200cخواهم API\u200cها ශ්\u200dරී"
+    ordinary = f"❤\ufe0f 👩🏽\u200d💻 🏳\ufe0f\u200d🌈 1\ufe0f\u20e3 {scotland} می\u200cخواهم API\u200cها \u06dd١ ශ්\u200dරී"
     hidden = ["ad\u200dmin", "a\u200cb", "a\ufe0f", "1\u200d2", "می\u202eخ", "🏴\U000e0061\U000e007f", "❤\ufe0f\ufe0f"]
     client.put(ordinary, ordinary)
     client.put("hidden", " ".join(hidden))

@@ -49,6 +49,7 @@ const SHAPING = [
   /(?<=\p{Extended_Pictographic}[\p{Emoji_Modifier}\ufe0f]?)\u200d(?=\p{Extended_Pictographic})/u.source,
   /\u{e0067}\u{e0062}(?<=\u{1f3f4}..)(?:\u{e0065}\u{e006e}\u{e0067}|\u{e0073}\u{e0063}\u{e0074}|\u{e0077}\u{e006c}\u{e0073})\u{e007f}/u
     .source,  // The flags of England, Scotland and Wales.
+  /[\u0600-\u0605\u06dd\u070f\u0890\u0891\u08e2]/u.source,  // Signs that enclose the digits after them.
   /(?<=\p{sc=Han})[\ufe00-\ufe02\u{e0100}-\u{e01ef}]/u.source,
   `(?<=${JOINING_LETTER})[\u200c\u200d]`,
   `(?<=[\\p{L}\\p{N}\\p{P}])[\u200c\u200d](?=${JOINING_LETTER})`,  // Persian suffixes also follow Latin words.

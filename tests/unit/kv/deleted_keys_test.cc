@@ -178,8 +178,14 @@ TEST_CASE_METHOD(AgingStore, "old versions are flushed away when lists skip them
 }
 
 TEST_CASE_METHOD(AgingStore, "lists can't make a store flush until it has countless files") {
+  Dice dice(test::Seed());
   for (int file = 0; file < 40; ++file) {
-    Apply(PutItems(20));
+    // Make each history file too large to be merged, even after compression.
+    for (int version = 0; version < 200; ++version) {
+      std::string noise(1000, '\0');
+      for (char& byte : noise) byte = static_cast<char>(dice.Below(256));
+      Apply([&](Batch& batch) { batch.Put(Item(0), noise, 0); });
+    }
     RequireOk(store->Flush());
   }
   const Revision flushed = store->DurableState().value().revision;

@@ -30,7 +30,7 @@
 #include "server/member/background_task.h"
 #include "server/member/context.h"
 #include "server/member/data_directory.h"
-#include "server/member/membership.h"
+#include "server/member/membership/membership.h"
 #include "server/member/probation.h"
 #include "server/member/restore_sources.h"
 #include "server/member/second_voter.h"

@@ -1,4 +1,4 @@
-#include "server/member/membership.h"
+#include "server/member/membership/membership.h"
 
 #include <fmt/format.h>
 

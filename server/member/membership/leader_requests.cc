@@ -1,4 +1,4 @@
-#include "server/member/membership_leader.h"
+#include "server/member/membership/leader_requests.h"
 
 #include <fmt/format.h>
 

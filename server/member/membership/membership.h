@@ -1,7 +1,7 @@
 // Membership maintains a running member's registration in its cluster. It publishes the member's
 // name, URLs and voter limit, keeps the bootstrap marker up to date, acquires the restart lock
 // before a shutdown, and exits the process once the member has been removed. It also owns the
-// leader-side logic (membership_leader.h).
+// leader-side logic (leader_requests.h).
 //
 // It runs on the node's loop. RequestRestartLock is thread-safe; it calls `done` once, on that loop
 // or when the loop stops.
@@ -17,7 +17,7 @@
 #include "server/member/cluster/lone_voter.h"
 #include "server/member/cluster/marker_protocol.h"
 #include "server/member/data_directory.h"
-#include "server/member/membership_leader.h"
+#include "server/member/membership/leader_requests.h"
 
 namespace kv {
 

@@ -28,7 +28,7 @@ BootstrapDriver::BootstrapDriver(NodeContext& context, DataDirectory& disk,
       cluster_exists_(options.cluster_exists),
       bootstrap_(std::move(options), &disk.identity(), context.runtime.Random()),
       done_(std::move(done)) {
-  handle_->Open(context.loop.get());
+  handle_->Open(&context.actor.loop());
 }
 
 void BootstrapDriver::Close() {
@@ -62,7 +62,7 @@ void BootstrapDriver::Tick() {
   Report();
   const absl::Duration jitter =
       absl::Milliseconds(static_cast<int64_t>(context_.runtime.Random() % 401));
-  context_.loop->PostAfter(absl::Milliseconds(800) + jitter, [this] { Tick(); });
+  context_.actor.loop().PostAfter(absl::Milliseconds(800) + jitter, [this] { Tick(); });
 }
 
 void BootstrapDriver::CarryOut(Bootstrap::Output output, PeerCompletion caller) {

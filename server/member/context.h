@@ -15,7 +15,7 @@
 #include "absl/time/time.h"
 #include "base/check.h"
 #include "base/mutex.h"
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "base/runtime/runtime.h"
 #include "base/runtime/task.h"
 #include "base/status.h"
@@ -70,7 +70,8 @@ struct MembershipStatus {
 // kRunning until the node halts or has stopped.
 enum class NodePhase { kStarting, kRunning, kHalted, kStopping };
 
-// State shared by a node's components, which run on `loop`. Node owns it, and it outlives them.
+// State shared by a node's components, which run on the loop of `actor`. Node owns it, and it
+// outlives them.
 class NodeContext {
  public:
   NodeContext(Runtime& node_runtime, Network& node_network, rocksdb::Env* node_env,
@@ -79,9 +80,7 @@ class NodeContext {
         network(node_network),
         env(node_env),
         process(hooks),
-        config(std::move(settings)) {
-    handle->Open(loop.get());
-  }
+        config(std::move(settings)) {}
 
   void Info(std::string_view line) const { process.Log(LineLevel::kInfo, line); }
   void Warn(std::string_view line) const { process.Log(LineLevel::kWarn, line); }
@@ -102,14 +101,17 @@ class NodeContext {
 
   // Runs `task` on the loop after `delay`, unless the node has moved past the phase `last` by then.
   void After(absl::Duration delay, Loop::Task task, NodePhase last = NodePhase::kRunning) {
-    loop->PostAfter(delay, [this, last, task = std::move(task)]() mutable {
+    actor.loop().PostAfter(delay, [this, last, task = std::move(task)]() mutable {
       if (phase_ <= last) std::move(task)();
     });
   }
 
-  // Coroutine helpers. A coroutine that awaits only these stays on the loop, so it may use the
-  // node's state. Any thread may destroy a suspended coroutine, even after the node is gone, so the
-  // destructors of its locals must not touch the node.
+  // Coroutine helpers, for use on the loop. The rules in base/runtime/actor.h apply.
+
+  // Like Actor::Spawn, but runs `activity` up to its first suspension before it returns.
+  void StartNow(Task<> activity) const {
+    std::move(activity).Start([](const absl::Status&) {});
+  }
 
   // Resumes the coroutine after `delay`, or destroys it if the node is past the phase `last` by
   // then.
@@ -117,10 +119,9 @@ class NodeContext {
     return Await<bool>(
         [=, this](auto done) { After(delay, std::bind_front(std::move(done), true), last); });
   }
-  // Like Await, but resumes on the loop, whichever thread runs the callback.
   template <typename T, typename Start>
   auto AwaitOnLoop(Start start) {
-    return Await<T>([this, start](auto done) { start(OnLoop(handle, std::move(done))); });
+    return actor.AwaitOnLoop<T>(start);
   }
   auto ReadMarker() {  // Requires `config.marker`.
     return AwaitOnLoop<absl::StatusOr<cluster::BootstrapMarker>>(
@@ -151,11 +152,10 @@ class NodeContext {
   rocksdb::Env* const env;
   ProcessHooks& process;
   const MemberOptions config;
-  const std::shared_ptr<LoopHandle> handle = std::make_shared<LoopHandle>();
   const std::unique_ptr<Executor> read_ahead =
       runtime.NewWorkQueue("read-ahead", ReadAhead::kThreads);
   const std::unique_ptr<Executor> work = runtime.NewWorkQueue("machine-work", /*threads_max=*/2);
-  const std::unique_ptr<Loop> loop = runtime.NewSequence("node");
+  Actor actor{runtime, "node"};
 
  private:
   std::atomic<NodePhase> phase_ = NodePhase::kStarting;

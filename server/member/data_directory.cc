@@ -69,7 +69,7 @@ DataDirectory::DataDirectory(NodeContext& context, const StorageOptions& storage
       on_leases_(std::move(on_leases)),
       repair_record_changed_(std::move(repair_record_changed)),
       state_corruption_(std::make_shared<StateCorruption>(
-          OnLoop(context.handle, [this] { OnStateCorruption(); }))),
+          OnLoop(context.actor.handle(), [this] { OnStateCorruption(); }))),
       peer_urls_(config_.peer_urls) {}
 
 DataDirectory::~DataDirectory() {
@@ -360,8 +360,8 @@ DatabaseOptions DataDirectory::LogOptions() {
               [this](const absl::Status& status) {
                 context_.Fail(Annotate(status, "cannot write the log: {}", Message(status)));
               },
-          .on_corruption =
-              OnLoop(context_.handle, std::bind_front(&DataDirectory::OnLogCorruption, this))};
+          .on_corruption = OnLoop(context_.actor.handle(),
+                                  std::bind_front(&DataDirectory::OnLogCorruption, this))};
 }
 
 KvStateMachineOptions DataDirectory::MachineOptions() {
@@ -399,7 +399,7 @@ void DataDirectory::LoadRepairRecord(const repair::RepairRecord& stored) {
   const bool changed = repair_record_ != stored;
   repair_record_ = stored;
   if (!changed) return;
-  context_.handle->Post(repair_record_changed_);
+  context_.actor.Post(repair_record_changed_);
   if (repair_record_.corrupt()) {
     context_.Warn(
         "disk corruption found before the last restart: " +
@@ -432,7 +432,7 @@ void DataDirectory::UpdateRepairRecord(repair::RepairRecord next) {
   repair_record_ = std::move(next);
   corruption_confirmed_ = false;
   WriteRepairRecord();
-  context_.handle->Post(repair_record_changed_);
+  context_.actor.Post(repair_record_changed_);
 }
 
 void DataDirectory::WriteRepairRecord() {

@@ -132,7 +132,7 @@ class DataDirectory {
   const std::function<void()> repair_record_changed_;
   const std::shared_ptr<StateCorruption> state_corruption_;
   repair::RepairRecord repair_record_;
-  repair::Recheck recheck_{context_.runtime, *context_.loop, env_, storage_.data_dir};
+  repair::Recheck recheck_{context_.runtime, context_.actor.loop(), env_, storage_.data_dir};
   // How many state repairs `repair_record_` has already counted.
   uint64_t counted_state_repairs_ = 0;
   rocksdb::FileLock* lock_ = nullptr;

@@ -60,8 +60,7 @@ Node::Node(Runtime& runtime, Network& network, rocksdb::Env* env, ProcessHooks& 
 
 Node::~Node() {
   startup_.Close();
-  context_.handle->Close();
-  context_.loop->Stop();
+  context_.actor.Stop();
   repair_.Close();
   state_check_.reset();
   if (leases_) leases_->Close();
@@ -73,7 +72,7 @@ Node::~Node() {
 }
 
 void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
-  context_.loop->Post([this, started = std::move(started)]() mutable {
+  context_.actor.Post([this, started = std::move(started)]() mutable {
     started_ = std::move(started);
     startup_.Start();
   });
@@ -82,8 +81,7 @@ void Node::Start(absl::AnyInvocable<void(absl::Status) &&> started) {
 void Node::Run(MemberData data) {
   if (identity().superseded_by != 0) {
     OnSuperseded(identity().superseded_by);
-    return AwaitSuccessor(data.stored.base, std::move(data.stored.entries))
-        .Start([](const absl::Status&) {});
+    return context_.StartNow(AwaitSuccessor(data.stored.base, std::move(data.stored.entries)));
   }
   context_.Enter(NodePhase::kRunning);
   // Membership keeps this initial status and does not see later changes.
@@ -157,10 +155,12 @@ void Node::MakeReplica(MemberData data) {
   parts.acknowledged_in_log = [machine = machine_.get()](MemberId member) {
     return AcknowledgedIndex(*machine->store().maintenance(), member);
   };
-  parts.on_stale_disk = OnLoop(
-      context_.handle, [this](const std::string& evidence) { disk_.RetireAsStale(evidence); });
-  parts.on_foreign_cluster = OnLoop(
-      context_.handle, [this](const LocalIdentity& caller) { probation_->OnForeignCall(caller); });
+  parts.on_stale_disk = OnLoop(context_.actor.handle(), [this](const std::string& evidence) {
+    disk_.RetireAsStale(evidence);
+  });
+  parts.on_foreign_cluster = OnLoop(context_.actor.handle(), [this](const LocalIdentity& caller) {
+    probation_->OnForeignCall(caller);
+  });
   parts.on_leader_change = [this, id = self.member_id](MemberId leader) {
     leases_->OnLeadership();
     if (leader != id) return;
@@ -184,7 +184,7 @@ void Node::OnStarted(absl::Status status) {
 void Node::Halt(std::string reason, Loop::Task stopped) {
   if (replica_) {
     replica_->Stop(absl::ZeroDuration(), [this, stopped = std::move(stopped)]() mutable {
-      context_.handle->Post(std::move(stopped));
+      context_.actor.Post(std::move(stopped));
     });
   }
   startup_.Halt(std::move(reason));
@@ -207,7 +207,7 @@ void Node::OnSuperseded(uint64_t by) {
          std::vector<EntryPtr> entries;
          for (Index index = log.base().index + 1; index <= log.last_index(); ++index)
            entries.push_back(log.At(index));
-         AwaitSuccessor(log.base(), std::move(entries)).Start([](const absl::Status&) {});
+         context_.StartNow(AwaitSuccessor(log.base(), std::move(entries)));
        });
   context_.process.OnSuperseded();
 }
@@ -263,14 +263,14 @@ absl::Status Node::ForgetSuperseded(uint64_t cluster_id) {
   }
   if (context_.phase() == NodePhase::kStopping || identity().state != cluster::State::kMember)
     return absl::OkStatus();
-  context_.loop->PostAfter(kExitDelay, [this, message = disk_.GiveUpForSuccessor()] {
+  context_.actor.loop().PostAfter(kExitDelay, [this, message = disk_.GiveUpForSuccessor()] {
     context_.process.Fatal(message);
   });
   return absl::OkStatus();
 }
 
 void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
-  context_.handle->Post([this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
+  context_.actor.Post([this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
 }
 
 // Polls until the state is fit to serve clients, and then calls `done`. Meanwhile, reports what the
@@ -313,14 +313,15 @@ void Node::Stop(absl::Duration drain, absl::AnyInvocable<void() &&> stopped) {
     startup_.Close();
     std::move(stopped)();
   };
-  context_.loop->Post([this, drain, close = std::move(close)]() mutable {
+  context_.actor.Post([this, drain, close = std::move(close)]() mutable {
     const bool was_running = context_.phase() == NodePhase::kRunning;
     context_.Enter(NodePhase::kStopping);
     repair_.Close();
     if (!was_running) return close();
-    FinishTasks([this, drain, closed = OnLoop(context_.handle, std::move(close))]() mutable {
-      replica_->Stop(drain, std::move(closed));
-    });
+    FinishTasks(
+        [this, drain, closed = OnLoop(context_.actor.handle(), std::move(close))]() mutable {
+          replica_->Stop(drain, std::move(closed));
+        });
   });
 }
 
@@ -335,10 +336,10 @@ void Node::FinishTasks(Loop::Task then) {
     if (--*unfinished == 0) run_once();
   };
   for (const auto& task : tasks_) {
-    if (task->Finish(OnLoop(context_.handle, finished))) ++*unfinished;
+    if (task->Finish(OnLoop(context_.actor.handle(), finished))) ++*unfinished;
   }
   if (*unfinished == 0) return run_once();
-  context_.loop->PostAfter(kFinishTasksTimeout, run_once);
+  context_.actor.loop().PostAfter(kFinishTasksTimeout, run_once);
 }
 
 void Node::DescribeTasks(kvd::v1::MemberStatus& status) const {
@@ -378,14 +379,14 @@ void Node::AddRunningStatus(cluster::NodeStatus& node_status) const {
 }
 
 void Node::ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done) {
-  context_.handle->Post(
+  context_.actor.Post(
       [this, done = std::move(done)]() mutable { std::move(done)(startup_.node_status()); });
 }
 
 // Polls the peers first and then reads the backup. A node without a log has no member list, so it
 // also polls the likely peers.
 void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
-  context_.handle->Post([this, backup_timeout, done = std::move(done)]() mutable {
+  context_.actor.Post([this, backup_timeout, done = std::move(done)]() mutable {
     const cluster::NodeStatus self = startup_.node_status();
     SurveyAll(
         context_, self,
@@ -404,7 +405,7 @@ void Node::GatherFacts(absl::Duration backup_timeout, FactsGathered done) {
 }
 
 void Node::ForgetCluster(uint64_t cluster_id, absl::AnyInvocable<void(absl::Status) &&> done) {
-  context_.handle->Post([this, cluster_id, done = std::move(done)]() mutable {
+  context_.actor.Post([this, cluster_id, done = std::move(done)]() mutable {
     if (superseded_) return std::move(done)(ForgetSuperseded(cluster_id));
     startup_.Forget(cluster_id, std::move(done));
   });

@@ -76,7 +76,7 @@ void SurveyPeers(NodeContext& context, const cluster::NodeStatus& self,
     }
     std::move(done)(std::move(seen));
   };
-  PollPeers(&context.network, context.handle, cluster::kHelloCall, requests, timeout,
+  PollPeers(&context.network, context.actor.handle(), cluster::kHelloCall, requests, timeout,
             std::move(decode));
 }
 

@@ -41,7 +41,7 @@ void SecondVoter::ReadDesiredCount() {
   if (context_.config.desired == nullptr || context_.runtime.Uptime() < next_read_at_) return;
   next_read_at_ = absl::InfiniteDuration();
   context_.config.desired->Read(
-      OnLoop(context_.handle, [this](const cluster::DesiredCount& desired) {
+      OnLoop(context_.actor.handle(), [this](const cluster::DesiredCount& desired) {
         one_pod_desired_ =
             desired.kind == cluster::DesiredCount::Kind::kCount && desired.count == 1;
         next_read_at_ = context_.runtime.Uptime() + absl::Seconds(2);

@@ -55,7 +55,7 @@ void SelfRepair::StartScrubber() {
     health_.set_last_scrub_time(absl::ToUnixSeconds(context_.config.now()));
     Publish();
   };
-  scrubber_->Start(OnLoop(context_.handle, ended));
+  scrubber_->Start(OnLoop(context_.actor.handle(), ended));
 }
 
 // Periodically looks for missing or corrupt files. Each check reports corruption as a side effect.
@@ -97,20 +97,20 @@ void SelfRepair::RecheckFiles() {
   if (closed_) return;
   if (!IsRunning()) return Survey();
   if (recheck_loop_ == nullptr) recheck_loop_ = context_.runtime.NewSequence("recheck");
-  auto done =
-      OnLoop(context_.handle, [this, change = change_count_, repair_record = disk_.repair_record()](
-                                  bool log_intact, bool state_intact) {
-        // The recheck is able to detect this corruption, so trust it if it later finds the state
-        // intact.
-        trusts_checksums_ |= !state_intact && !repair_record.state_corruption.empty() &&
-                             !repair_record.state_corruption.transient();
-        const bool is_outdated = change != change_count_ || repair_record != disk_.repair_record();
-        if (closed_ || is_outdated || !IsRunning()) return;
-        if (WithdrawIfDisproved(log_intact, state_intact)) return;
-        const DiskErrorReport& finding = repair_record.least_certain();
-        if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
-        Survey();
-      });
+  auto done = OnLoop(context_.actor.handle(), [this, change = change_count_,
+                                               repair_record = disk_.repair_record()](
+                                                  bool log_intact, bool state_intact) {
+    // The recheck is able to detect this corruption, so trust it if it later finds the state
+    // intact.
+    trusts_checksums_ |= !state_intact && !repair_record.state_corruption.empty() &&
+                         !repair_record.state_corruption.transient();
+    const bool is_outdated = change != change_count_ || repair_record != disk_.repair_record();
+    if (closed_ || is_outdated || !IsRunning()) return;
+    if (WithdrawIfDisproved(log_intact, state_intact)) return;
+    const DiskErrorReport& finding = repair_record.least_certain();
+    if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
+    Survey();
+  });
   const bool recheck_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
   recheck_loop_->Post(
       [this, done, recheck_log, finding = disk_.state_corruption().finding()]() mutable {
@@ -192,7 +192,7 @@ void SelfRepair::Survey() {
     Decide(std::move(others));
     if (IsRunning()) return disk_.recheck().Schedule([this] { RecheckFiles(); });
     // Until the member is running, Startup rereads the files, so only repeat the survey.
-    context_.loop->PostAfter(kHaltedSurveyInterval, [this, change] {
+    context_.actor.loop().PostAfter(kHaltedSurveyInterval, [this, change] {
       if (!closed_ && change == change_count_) Survey();
     });
   });

@@ -145,7 +145,7 @@ void Startup::PrepareDirectory(const StartPlan& plan) {
 
 // Runs `task` after `pause`, even if the node is halted, unless DropBootstrap is called first.
 void Startup::Later(absl::Duration pause, Loop::Task task) {
-  context_.loop->PostAfter(
+  context_.actor.loop().PostAfter(
       pause, [this, generation = driver_generation_, task = std::move(task)]() mutable {
         if (generation == driver_generation_ && context_.phase() != NodePhase::kStopping)
           std::move(task)();
@@ -228,7 +228,7 @@ void Startup::DropBootstrap() {
   if (bootstrap_ == nullptr) return;
   bootstrap_->Close();
   // Keep the old driver alive, because its next tick is already posted.
-  context_.loop->PostAfter(kOldDriverLifetime, [old = std::move(bootstrap_)] {});
+  context_.actor.loop().PostAfter(kOldDriverLifetime, [old = std::move(bootstrap_)] {});
 }
 
 cluster::BootstrapOptions Startup::MakeBootstrapOptions() const {
@@ -372,7 +372,7 @@ void Startup::Close() {
 // Requests from other processes and from operators.
 
 absl::Status Startup::Listen() {
-  peer_rpc_handle_->Open(context_.loop.get());
+  peer_rpc_handle_->Open(&context_.actor.loop());
   const auto serve = [this](const char* method, auto answer) {
     context_.network.Handle(method, ServeOnLoop(peer_rpc_handle_, answer));
   };

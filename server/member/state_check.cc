@@ -120,11 +120,11 @@ bool IsOutvoted(MemberId member, const raft::Members& members,
 void StateCheck::Start(absl::Duration interval, absl::Duration retry_pause) {
   interval_ = interval;
   retry_pause_ = retry_pause;
-  context_.network.Handle(kStateHashCall,
-                          ServeOnLoop(context_.handle, std::bind_front(&StateCheck::Serve, this)));
+  context_.network.Handle(kStateHashCall, ServeOnLoop(context_.actor.handle(),
+                                                      std::bind_front(&StateCheck::Serve, this)));
   context_.network.Handle(
       kStateVerdictCall,
-      ServeOnLoop(context_.handle, std::bind_front(&StateCheck::ServeVerdict, this)));
+      ServeOnLoop(context_.actor.handle(), std::bind_front(&StateCheck::ServeVerdict, this)));
   Run().Start([](const absl::Status&) {});
 }
 
@@ -145,10 +145,10 @@ void StateCheck::Serve(const std::string& request, absl::Duration /*timeout*/,
   const Index index = message.index();
   if (index <= machine_.applied().index) return Hash(index, std::move(answer));
   // This member is behind. Catch up with a linearizable read, then hash.
-  replica_.Read(kCatchUpTimeout,
-                OnLoop(context_.handle, [=, this, answer = std::move(answer)](ReadResult) mutable {
-                  Hash(index, std::move(answer));
-                }));
+  replica_.Read(kCatchUpTimeout, OnLoop(context_.actor.handle(),
+                                        [=, this, answer = std::move(answer)](ReadResult) mutable {
+                                          Hash(index, std::move(answer));
+                                        }));
 }
 
 void StateCheck::Hash(Index index, absl::AnyInvocable<void(absl::StatusOr<StateHash>) &&> done) {
@@ -185,8 +185,8 @@ void StateCheck::Hash(Index index, absl::AnyInvocable<void(absl::StatusOr<StateH
     last_hash_ = hash->SerializeAsString();
     std::move(done)(hash);
   };
-  context_.work->Post(
-      [compute, then = OnLoop(context_.handle, std::move(hashed))]() mutable { then(compute()); });
+  context_.work->Post([compute, then = OnLoop(context_.actor.handle(),
+                                              std::move(hashed))]() mutable { then(compute()); });
 }
 
 Task<> StateCheck::Run() {
@@ -278,7 +278,8 @@ void StateCheck::Propose(bool mismatch, Replica::ProposalDone done) {
   };
   replica_.Propose(
       EncodeCommand(kvd::internal::STATE_CHECK, body.SerializeAsString(), kFullHashVersion),
-      kProposalTimeout, OnLoop(context_.handle, std::move(then)), Replica::Route::kThisLeader);
+      kProposalTimeout, OnLoop(context_.actor.handle(), std::move(then)),
+      Replica::Route::kThisLeader);
 }
 
 bool StateCheck::Evaluate(const Round& round) {
@@ -363,7 +364,7 @@ void StateCheck::FetchVerdict() {
   request.set_to_member_id(replica_.id());
   for (const std::string& url : record->peer_urls) {
     context_.network.Call(url, kStateVerdictCall, request.SerializeAsString(), kCallTimeout,
-                          OnLoop(context_.handle, answered));
+                          OnLoop(context_.actor.handle(), answered));
   }
 }
 

@@ -55,7 +55,8 @@ std::string_view DescribeFailure(const MembersResult& result) {
 void MembershipLeader::Start(std::function<bool()> is_formed) {
   is_formed_ = std::move(is_formed);
   const auto handler = [this](const char* method) {
-    return ServeOnLoop(context_.handle, std::bind_front(&MembershipLeader::Serve, this, method));
+    return ServeOnLoop(context_.actor.handle(),
+                       std::bind_front(&MembershipLeader::Serve, this, method));
   };
   for (const char* method : {cluster::kJoinCall, cluster::kRemovedCall}) {
     context_.network.Handle(method, handler(method));
@@ -289,7 +290,7 @@ void MembershipLeader::RevokeOverdueRestartLock() {
   context_.Info(fmt::format("revoking the restart lock: member={:x}", overdue->member_id()));
   replica_.Propose(
       RestartLockCommand(*overdue, /*given_back=*/true), kLeaderTimeout,
-      OnLoop(context_.handle, [this](const ProposalResult&) { revoking_lock_ = false; }),
+      OnLoop(context_.actor.handle(), [this](const ProposalResult&) { revoking_lock_ = false; }),
       Replica::Route::kThisLeader);
 }
 
@@ -358,7 +359,7 @@ void MembershipLeader::Change(raft::MemberChange change, const std::string& desc
     context_.Info(fmt::format("membership change failed and will be retried: {}: {}", description,
                               DescribeFailure(result)));
   };
-  replica_.ChangeMembers(std::move(change), kLeaderTimeout, OnLoop(context_.handle, done));
+  replica_.ChangeMembers(std::move(change), kLeaderTimeout, OnLoop(context_.actor.handle(), done));
 }
 
 cluster::DesiredCountSource* MembershipLeader::CountSource() const {
@@ -372,10 +373,11 @@ void MembershipLeader::ReadCount() {
   // before the read, in case a request arrives while the read is in flight.
   const absl::Duration asked = context_.runtime.Uptime();
   leadership_->count_read_at = asked;
-  CountSource()->Read(OnLoop(context_.handle, [this, asked](const cluster::DesiredCount& desired) {
-    reading_count_ = false;
-    if (leadership_) leadership_->reconciler.CountRead(asked, desired);
-  }));
+  CountSource()->Read(
+      OnLoop(context_.actor.handle(), [this, asked](const cluster::DesiredCount& desired) {
+        reading_count_ = false;
+        if (leadership_) leadership_->reconciler.CountRead(asked, desired);
+      }));
 }
 
 // Records in the Raft log the highest committed index that each member has acknowledged. Any member

@@ -155,7 +155,7 @@ void Membership::Publish(const raft::CoreStatus& core) {
                               context_.config.name));
   };
   replica_.ChangeMembers(cluster::RecordChange(core.members, replica_.id(), record),
-                         kProposalTimeout, OnLoop(context_.handle, done));
+                         kProposalTimeout, OnLoop(context_.actor.handle(), done));
 }
 
 // After a move, this member stops dialing its peers' former addresses (relocation.h). This function
@@ -183,8 +183,8 @@ void Membership::Confirm(cluster::Unconfirmed unconfirmed) {
   if (!context_.config.discovery) return;
   unconfirmed_ = std::move(unconfirmed);
   context_.network.Handle(
-      kIntroduceCall, [this, handle = context_.handle](std::string request, absl::Duration,
-                                                       Network::Answer answer) {
+      kIntroduceCall, [this, handle = context_.actor.handle()](std::string request, absl::Duration,
+                                                               Network::Answer answer) {
         std::move(answer)(std::string());
         handle->Post([this, request = std::move(request)] { AskCaller(request); });
       });
@@ -301,11 +301,12 @@ void Membership::AskWhetherRemoved(MemberId other) {
   // Pick a random URL. The call is periodic, so it eventually uses a URL that works.
   const std::vector<std::string>& urls = record->peer_urls;
   context_.network.Call(urls[context_.runtime.Random() % urls.size()], cluster::kRemovedCall,
-                        request_.SerializeAsString(), kAskTimeout, OnLoop(context_.handle, done));
+                        request_.SerializeAsString(), kAskTimeout,
+                        OnLoop(context_.actor.handle(), done));
 }
 
 void Membership::RequestRestartLock(cluster::StopReason reason, Answered done) {
-  context_.handle->Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
+  context_.actor.Post([this, reason, caller = DecodeFor(std::move(done))]() mutable {
     // A member that wants to leave and is already removed is done. DecodeFor turns the
     // PERMISSION_DENIED below into OK.
     const bool leaves = reason == cluster::StopReason::kLeave;
@@ -332,11 +333,11 @@ void Membership::ReleaseOwnRestartLock() {
       releasing_lock_ = false;  // The next tick retries.
       return;
     }
-    replica_.Propose(
-        RestartLockCommand(*held_lock, /*given_back=*/true), kProposalTimeout,
-        OnLoop(context_.handle, [this](const ProposalResult&) { releasing_lock_ = false; }));
+    replica_.Propose(RestartLockCommand(*held_lock, /*given_back=*/true), kProposalTimeout,
+                     OnLoop(context_.actor.handle(),
+                            [this](const ProposalResult&) { releasing_lock_ = false; }));
   };
-  replica_.Read(kProposalTimeout, OnLoop(context_.handle, caught_up));
+  replica_.Read(kProposalTimeout, OnLoop(context_.actor.handle(), caught_up));
 }
 
 // Updating the bootstrap marker.
@@ -362,14 +363,14 @@ void Membership::CarryOut(const cluster::BootstrapMarkerProtocol::Output& output
     on_formed_(written);
   }
   if (output.read) {
-    context_.config.marker->Read(
-        OnLoop(context_.handle, [this](const absl::StatusOr<cluster::BootstrapMarker>& marker) {
+    context_.config.marker->Read(OnLoop(
+        context_.actor.handle(), [this](const absl::StatusOr<cluster::BootstrapMarker>& marker) {
           CarryOut(marker_protocol_->OnMarkerRead(marker));
         }));
   }
   if (output.write) {
     context_.config.marker->Write(
-        *output.write, [this, handle = context_.handle](const absl::Status& status) {
+        *output.write, [this, handle = context_.actor.handle()](const absl::Status& status) {
           FAILPOINT("forming.marked", status.ok());
           handle->Post([this, status] { CarryOut(marker_protocol_->OnMarkerWritten(status)); });
         });

@@ -110,7 +110,7 @@ void StoreSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Lineage own,
   reader_->Post([this, request, cluster_id] { ReadStore(request, cluster_id); });
   // On timeout, report the results so far plus an error. This has no effect if `done` has already
   // run.
-  context_.loop->PostAfter(timeout, [this, request, timeout] {
+  context_.actor.loop().PostAfter(timeout, [this, request, timeout] {
     request->ends.push_back(ToBackupEnd(
         options_, 0,
         MakeStatus(absl::StatusCode::kDeadlineExceeded, "{} could not be read within {:.1f} s",
@@ -121,15 +121,15 @@ void StoreSurvey::Read(uint64_t cluster_id, absl::Duration timeout, Lineage own,
 
 void StoreSurvey::ReadStore(const std::shared_ptr<SurveyRequest>& request, uint64_t first) {
   const auto is_late = [&] { return context_.runtime.Uptime() >= request->deadline; };
-  auto add = OnLoop(context_.handle,
+  auto add = OnLoop(context_.actor.handle(),
                     [request](cluster::BackupEnd end) { request->ends.push_back(std::move(end)); });
-  auto add_head = OnLoop(context_.handle, [request](ClusterBackup head) {
+  auto add_head = OnLoop(context_.actor.handle(), [request](ClusterBackup head) {
     request->heads.push_back(std::move(head));
   });
   if (is_late()) return;
   if (const absl::Status mounted = options_.check_mounted(); !mounted.ok()) {
     add(ToBackupEnd(options_, 0, mounted));
-    return context_.handle->Post([request] { request->Finish(); });
+    return context_.actor.Post([request] { request->Finish(); });
   }
   const absl::StatusOr<Keyring> keys = options_.read_keys();
   absl::StatusOr<std::vector<uint64_t>> ids =
@@ -170,7 +170,7 @@ void StoreSurvey::ReadStore(const std::shared_ptr<SurveyRequest>& request, uint6
   // Call BeginAboveClusters only to learn the highest revision in the store.
   RestoreOptions restore;
   if (ids.ok()) BeginAboveClusters(*options_.store, restore).IgnoreError();
-  context_.handle->Post([request, highest = restore.above] {
+  context_.actor.Post([request, highest = restore.above] {
     request->highest = highest;
     request->Finish();
   });

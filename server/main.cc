@@ -35,6 +35,8 @@
 #include <vector>
 
 #include "base/descriptor.h"
+#include "base/log_limit.h"
+#include "base/new_password.h"
 #include "base/owned_path.h"
 #include "base/quoting.h"
 #include "base/runtime/signal_stack.h"
@@ -43,6 +45,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "base/user_name.h"
+#include "server/api/auth/users_file.h"
 #include "server/app/config/config.h"
 #include "server/app/crash_report.h"
 #include "server/app/directory_watch.h"
@@ -250,10 +253,45 @@ int ReportConfigError(const absl::Status& status) {
   return kv::IsTransientDiskError(status) || absl::IsUnavailable(status) ? 1 : 2;
 }
 
+// A flawed password is no error, because it keeps working if it is already in use.
+void WarnOfFlaw(std::string_view user, const kv::auth::PasswordFile& password) {
+  const char* const flaw = kv::FlawOfNewPassword(password.text);
+  if (flaw == nullptr) return;
+  fmt::print(stderr, "warning: the password of user {} {}, so it works only if it is already set\n",
+             kv::QuoteForLog(user), flaw);
+}
+
+// Reads the files that a member reads only once it runs. Fails if the users file is invalid.
+absl::Status CheckUserFiles(const kv::auth::Settings& settings) {
+  if (!settings.root_password_file.empty()) {
+    const auto root = kv::auth::ReadPasswordFile(settings.root_password_file, settings.bcrypt_cost);
+    if (root.ok()) {
+      WarnOfFlaw("root", *root);
+    } else if (!absl::IsNotFound(root.status())) {  // With --auth-secret-name, kvd creates it.
+      fmt::print(stderr, "warning: --auth-root-password-file: {}\n", kv::Message(root.status()));
+    }
+  }
+  if (settings.users_file.empty()) return absl::OkStatus();
+  const absl::StatusOr<kv::auth::UsersFile> users = kv::auth::ReadUsersFile(settings, {});
+  if (absl::IsNotFound(users.status())) return absl::OkStatus();
+  if (!users.ok()) {
+    return kv::InvalidArgument("kvd would ignore --auth-users-file={}: {}", settings.users_file,
+                               kv::Message(users.status()));
+  }
+  if (!users->password_error.ok()) {
+    fmt::print(stderr, "warning: --auth-users-file: {}\n", kv::Message(users->password_error));
+  }
+  for (const auto& [user, password] : users->passwords) WarnOfFlaw(user, password);
+  return absl::OkStatus();
+}
+
 // Prints the startup plan. Returns 0 if kvd would start, 1 if it would wait, and otherwise the exit
-// status with which it would fail.
+// status with which it would fail. An invalid users file counts as a wrong setting.
 int DryRun(kv::Config config) {
   for (const std::string& warning : config.warnings) fmt::print(stderr, "warning: {}\n", warning);
+  if (const absl::Status users = CheckUserFiles(config.services.auth); !users.ok()) {
+    return ReportConfigError(users);
+  }
   // Don't inspect a running member: its files change while they are read, and would look corrupt.
   const kv::Descriptor lock(open(config.node.storage.Path("LOCK").c_str(), O_RDONLY | O_CLOEXEC));
   if (lock.get() >= 0 && lockf(lock.get(), F_TEST, 0) != 0 && errno == EACCES) {

@@ -11,6 +11,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
+#include "server/app/config/sources.h"
 
 namespace kv {
 namespace {
@@ -155,6 +156,7 @@ absl::StatusOr<Arguments> ReadArguments(const Flags& flags,
           std::ranges::count(arguments, *value) > 0) {
         return UnknownArgument(flags, *value);
       }
+      if (value && value->empty()) RETURN_IF_ERROR(CheckMayBeEmpty(*flag, origin));
       RETURN_IF_ERROR(SetFlag(*flag, {.value = value.value_or("true"), .origin = origin}, result));
     }
   }

@@ -140,7 +140,8 @@ class FileReader {
     const Flag* flag = FindFlag(*flags_, flag_name);
     if (flag == nullptr || NamesFile(*flag)) return ReadUnknownKey(entry, name, section);
     ASSIGN_OR_RETURN(std::string text, ReadValue(*flag, entry));
-    if (text.empty()) return absl::OkStatus();
+    if (text.empty() && !section.empty()) return absl::OkStatus();  // The sections are etcd's.
+    if (text.empty()) return CheckMayBeEmpty(*flag, fmt::format("{}: {}", Where(entry), name));
     // If several keys set the same flag, follow etcd 3.7: a key in a nested section wins over the
     // flag's current name, which wins over a deprecated name.
     const bool in_section = !section.empty() && !name.starts_with("peer-");
@@ -261,6 +262,16 @@ std::string Overridden(const Setting& loser, const Setting& winner) {
   return fmt::format("{} is ignored, because {} overrides it", loser.origin, winner.origin);
 }
 
+absl::Status CheckMayBeEmpty(const Flag& flag, std::string_view origin) {
+  static constexpr std::string_view kProtections[] = {
+      "audit-log",       "auth-root-password-file", "auth-secret-name",
+      "auth-users-file", "client-cert-allowed-cn",  "peer-secret-file",
+      "peer-secret-name"};
+  if (std::ranges::count(kProtections, flag.name) == 0) return absl::OkStatus();
+  return InvalidArgument(
+      "{} has no value, which would leave a protection off; set it, or remove it", origin);
+}
+
 std::string SuggestFlag(const Flags& flags, std::string_view name, std::string_view prefix) {
   const std::string_view nearest = NearestFlag(flags, name);
   return nearest.empty() ? "" : fmt::format("did you mean {}{}? ", prefix, nearest);
@@ -272,11 +283,14 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
   Settings result;
   const std::string start = EnvVariableName(prefix, "");
   for (const auto& [variable, value] : environment) {
-    if (value.empty() || !variable.starts_with(start)) continue;
+    if (!variable.starts_with(start)) continue;
     std::string name = absl::AsciiStrToLower(variable.substr(start.size()));
     std::ranges::replace(name, '_', '-');
     Setting given{.value = value, .origin = variable};
-    if (const Flag* flag = FindFlag(flags, name)) {
+    const Flag* flag = FindFlag(flags, name);
+    if (value.empty()) {
+      if (flag != nullptr) RETURN_IF_ERROR(CheckMayBeEmpty(*flag, variable));
+    } else if (flag != nullptr) {
       const auto [at, added] = result.try_emplace(std::string(flag->name), given);
       // The flag's current name overrides a deprecated alias. The loser ends up in `given`.
       if (name == flag->name) std::swap(at->second, given);

@@ -42,4 +42,8 @@ absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& p
                                         const std::string& text, bool as_etcd,
                                         std::vector<std::string>& warnings);
 
+// Refuses an empty value, as an unset template variable leaves, for a flag of kvd's own that turns
+// a protection on. `origin` is as in Setting.
+absl::Status CheckMayBeEmpty(const Flag& flag, std::string_view origin);
+
 }  // namespace kv

@@ -61,6 +61,32 @@ def test_only_a_misspelled_variable_stops_the_start(folder):
     assert dry_run(folder, **others).returncode == 0
 
 
+@pytest.mark.parametrize("name", ["auth-root-password-file", "auth-users-file", "peer-secret-file", "audit-log"])
+def test_an_empty_value_never_leaves_a_protection_off(folder, name):
+    variable = "KVD_" + name.upper().replace("-", "_")
+    for origin, result in [
+        *((f"kvd.yaml:1: {name}", dry_run(folder, f"{name}: {value}\n".encode())) for value in ('""', "~")),
+        (variable, dry_run(folder, **{variable: ""})),
+        (f"--{name}", dry_run(folder, b"", f"--{name}=")),
+    ]:
+        assert result.returncode == 2 and f"{origin} has no value" in result.stderr, result.stderr
+
+
+def test_other_settings_may_be_empty(folder):
+    settings = b'cert-file: ""\nclient-transport-security: {allowed-cn: ""}\n'
+    assert dry_run(folder, settings, KVD_BACKUP_URL="", KVD_BACKUP_KEY_FILE="", ETCD_CERT_FILE="").returncode == 0
+
+
+def test_a_dry_run_checks_the_users_and_their_passwords(folder):
+    settings = b"auth-root-password-file: root\nauth-users-file: users\n"
+    (folder / "root").write_bytes(BOM + b"secret\n")
+    result = dry_run(folder, settings)
+    assert result.returncode == 0 and '"root" begins with a byte order mark' in result.stderr
+    (folder / "users").write_text("{}\n---\nshop: {}\n")
+    result = dry_run(folder, settings)
+    assert result.returncode == 2 and "users: line 2: a second document" in result.stderr
+
+
 def test_a_repeated_flag_is_not_dropped_in_silence(folder):
     result = dry_run(folder, b"", "--audit-log=stdout", "--audit-prefix=/a/", "--audit-prefix=/b/")
     assert result.returncode == 2 and "--audit-prefix is given more than once" in result.stderr

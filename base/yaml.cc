@@ -89,6 +89,50 @@ std::string_view SpellingOfNull(std::string_view source, bool is_key) {
   return "";
 }
 
+// Given the source from the start of a key without a value, returns whether the key lacks its
+// colon, or is followed by a comment that looks like a value.
+bool HidesValue(std::string_view source, std::string_view key) {
+  const auto skip = [&source](std::string_view characters) {
+    source.remove_prefix(std::min(source.find_first_not_of(characters), source.size()));
+  };
+  skip("\"'");
+  if (!source.starts_with(key)) return false;  // The key has escapes or an anchor.
+  source.remove_prefix(key.size());
+  skip("\"' \t");
+  if (!source.starts_with(':')) return true;
+  skip(": \t");
+  if (!source.starts_with('#')) return false;
+  skip("#");
+  return source.find_first_not_of(" \t\n") == 0;
+}
+
+// yaml-cpp takes every line that begins with % for a directive, and drops those it doesn't know.
+absl::Status CheckDirectives(std::string_view text) {
+  const size_t last_start = text.rfind("\n---");
+  for (size_t at = text.find('%'); at != text.npos; at = text.find('%', at + 1)) {
+    if (at > 0 && text[at - 1] != '\n') continue;
+    const bool is_known =
+        text.substr(at).starts_with("%YAML ") || text.substr(at).starts_with("%TAG ");
+    if (is_known && last_start != text.npos && at < last_start) continue;
+    return InvalidArgument(
+        "line {}: not a known YAML directive; quote a key that begins with \"%\"",
+        std::ranges::count(text.substr(0, at), '\n') + 1);
+  }
+  return absl::OkStatus();
+}
+
+// Whether the line of the error is indented with a tab, outside of brackets, which allow that.
+bool IsCausedByTab(const YAML::Exception& error, std::string_view text) {
+  if (error.msg == YAML::ErrorMsg::TAB_IN_INDENTATION) return true;
+  if (error.msg != YAML::ErrorMsg::MAP_VALUE && error.msg != YAML::ErrorMsg::BLOCK_ENTRY &&
+      error.msg != YAML::ErrorMsg::END_OF_MAP) {
+    return false;
+  }
+  text.remove_prefix(text.substr(0, static_cast<size_t>(error.mark.pos)).rfind('\n') + 1);
+  const size_t first = text.find_first_not_of(' ');
+  return first != text.npos && text[first] == '\t';
+}
+
 // Builds the tree from the parser's events. YAML::Load would hide duplicate keys, tags and further
 // documents.
 class TreeBuilder : public YAML::EventHandler {
@@ -113,15 +157,30 @@ class TreeBuilder : public YAML::EventHandler {
     if (in_map && !is_key && mark.pos == open_.back().key->position) {
       Fail(mark.line + 1, "must have the form \"key: value\", with a space after the colon");
     }
-    const std::string_view text = SpellingOfNull(From(mark), is_key);
+    const std::string_view text = SpellingOfNull(From(mark.pos), is_key);
     if (open_.empty() && text.empty()) return;  // An empty document.
-    Add(Begin(mark, YamlNode::Kind::kNull, "?", std::string(text)), anchor);
+    Value value = Begin(mark, YamlNode::Kind::kNull, "?", std::string(text));
+    if (in_map && text.empty() && open_.back().key) {
+      const Value& key = *open_.back().key;
+      value.node.is_swallowed =
+          anchor != YAML::NullAnchor || HidesValue(From(key.position), key.node.text);
+    }
+    Add(std::move(value), anchor);
   }
 
   void OnScalar(const YAML::Mark& mark, const std::string& tag, YAML::anchor_t anchor,
                 const std::string& text) override {
     Value value = Begin(mark, YamlNode::Kind::kScalar, tag, WithEscapesInUtf8(text));
     value.is_merge_key = tag == "?" && text == "<<";
+    const std::string_view source = From(mark.pos);
+    value.node.is_swallowed = text.empty() && (source.starts_with('>') || source.starts_with('|') ||
+                                               (source.starts_with('!') && tag == "!"));
+    const bool is_key = !open_.empty() && open_.back().value.node.IsMap() && !open_.back().key;
+    if (is_key && BeginsWithUnicodeSpace(source)) {
+      Fail(mark.line + 1,
+           "is indented with a no-break or other special space; use ordinary spaces, or quote the "
+           "key");
+    }
     Add(std::move(value), anchor);
   }
 
@@ -167,8 +226,8 @@ class TreeBuilder : public YAML::EventHandler {
     status_.Update(InvalidArgument("line {}: {}", line, cause));
   }
 
-  std::string_view From(const YAML::Mark& mark) const {
-    return source_.substr(std::min(static_cast<size_t>(mark.pos), source_.size()));
+  std::string_view From(int position) const {
+    return source_.substr(std::min(static_cast<size_t>(position), source_.size()));
   }
 
   Value Begin(const YAML::Mark& mark, YamlNode::Kind kind, std::string_view tag, std::string text) {
@@ -178,7 +237,7 @@ class TreeBuilder : public YAML::EventHandler {
     last_line_ = mark.line + 1;
     if (open_.empty() && root_) {
       Fail(document_.line + 1,
-           From(document_).starts_with("---")
+           From(document_.pos).starts_with("---")
                ? "a second document begins here; remove the \"---\" to join it to the first"
                : "text follows the end of the document; check the indentation and the brackets");
     }
@@ -288,6 +347,13 @@ const YamlNode* YamlNode::Find(std::string_view name) const {
   return IsMap() && found != items.end() ? &*found : nullptr;
 }
 
+bool BeginsWithUnicodeSpace(std::string_view text) {
+  if (text.empty()) return false;
+  const uint32_t point = FirstRune(text).point;
+  return point == 0xa0 || (point >= 0x2000 && point <= 0x200b) || point == 0x202f ||
+         point == 0x205f || point == 0x3000;
+}
+
 absl::StatusOr<YamlNode> LoadYaml(std::string_view bytes, size_t bytes_max) {
   RETURN_IF_ERROR(CheckTextStart(bytes));
   if (bytes.size() > bytes_max) return InvalidArgument("is larger than {} bytes", bytes_max);
@@ -295,6 +361,7 @@ absl::StatusOr<YamlNode> LoadYaml(std::string_view bytes, size_t bytes_max) {
   if (HasTooManyOpenBrackets(text)) {
     return InvalidArgument("is nested more than {} levels deep", kDepthMax);
   }
+  RETURN_IF_ERROR(CheckDirectives(text));
   text = WithoutSurrogatePairs(std::move(text));
   const auto lines = std::ranges::count(text, '\n') + (text.ends_with('\n') ? 0 : 1);
   // yaml-cpp overlooks an unclosed quote, which swallows the rest of the file, if the input ends
@@ -319,6 +386,7 @@ absl::StatusOr<YamlNode> LoadYaml(std::string_view bytes, size_t bytes_max) {
     if (cause == YAML::ErrorMsg::END_OF_MAP) {
       cause = "expected \"key: value\" with a space after the colon, indented like the other keys";
     }
+    if (IsCausedByTab(error, text)) cause = "it is indented with a tab; use spaces";
     return InvalidArgument("line {}: not valid YAML: {}",
                            std::clamp<int64_t>(error.mark.line + 1, 1, lines), cause);
   }

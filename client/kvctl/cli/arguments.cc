@@ -6,6 +6,7 @@
 #include <set>
 #include <utility>
 
+#include "base/byte_size.h"
 #include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
@@ -17,7 +18,10 @@ std::optional<int64_t> ParseInt(std::string_view text) {
 }
 
 void Store(std::string_view text, bool& to) { to = ParseBool(text).value_or(false); }
-void Store(std::string_view text, int64_t& to) { to = ParseInt(text).value_or(0); }
+void Store(std::string_view text, int64_t& to) {
+  // Flag::Check allows units only for sizes.
+  to = ParseInt(text).value_or(ParseBytes(text).value_or(0));
+}
 void Store(std::string_view text, std::string& to) { to = text; }
 void Store(std::string_view text, std::vector<std::string>& to) { to = SplitAtCommas(text); }
 void Store(std::string_view text, absl::Duration& to) {
@@ -79,7 +83,10 @@ absl::Status Flag::Check(const std::string& text, std::string_view source,
     return InvalidArgument("invalid {} \"{}\" for {}: use {}", noun, text, source, form);
   };
   if (type == cli::Type::kBool && !ParseBool(text)) return use("true or false");
-  if (type == cli::Type::kInt && !ParseInt(text)) return use("a whole number");
+  if (type == cli::Type::kInt && !ParseInt(text)) {
+    if (!name.ends_with("-bytes") || CalledAsEtcd()) return use("a whole number");
+    if (!ParseBytes(text)) return use("a size, for example 500, 10k or 2Mi");
+  }
   if (type != cli::Type::kDuration || ParseDuration(text)) return absl::OkStatus();
   return use("a number with a unit, for example 500ms, 5s or 1m");
 }

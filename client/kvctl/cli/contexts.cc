@@ -92,6 +92,13 @@ absl::StatusOr<Context> ParseContext(const YamlNode& settings) {
   const auto has = [&context](const char* name) {
     return context.contains(name) && !context.at(name).empty();
   };
+  for (const char* name : {"endpoints", "discovery-srv"}) {
+    const YamlNode* servers = settings.Find(name);
+    if (servers == nullptr || !servers->IsNull() || has("endpoints") || has("discovery-srv"))
+      continue;
+    return ErrorAtNode(*servers,
+                       servers->key + " has no value; set it, or remove the line to use localhost");
+  }
   for (const auto& [one, other] :
        {std::pair{"endpoints", "discovery-srv"}, {"password-file", "password-command"}}) {
     if (!has(one) || !has(other)) continue;

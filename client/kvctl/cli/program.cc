@@ -6,10 +6,12 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
 
+#include "absl/cleanup/cleanup.h"
 #include "base/descriptor.h"
 #include "client/kvctl/cli/session.h"
 
@@ -17,6 +19,10 @@ namespace kv::kvctl {
 namespace {
 
 constexpr int kKilledBySignalExitCode = 255;  // etcdctl uses the same exit code.
+
+constexpr pid_t kProgramIsStarting = -1;
+std::atomic<pid_t> running_program = 0;
+std::atomic<bool> got_sigterm = false;
 
 std::vector<char*> Pointers(std::vector<std::string>& strings) {
   std::vector<char*> pointers;
@@ -95,16 +101,35 @@ ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::stri
   sigemptyset(&none);
   posix_spawnattr_setsigmask(&attributes, &none);
   posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
+  running_program = kProgramIsStarting;
+  const absl::Cleanup end_if_terminated = [] {
+    running_program = 0;
+    if (got_sigterm) raise(SIGTERM);
+  };
   pid_t child = 0;
   const int error = posix_spawnp(&child, program[0].c_str(), &actions, &attributes,
                                  Pointers(program).data(), Pointers(variables).data());
   posix_spawnattr_destroy(&attributes);
   posix_spawn_file_actions_destroy(&actions);
   if (error != 0) return {.code = 1, .status = CannotRun(program[0], strerror(error))};
+  running_program = child;
+  if (got_sigterm) kill(child, SIGTERM);
   int status = 0;
   while (waitpid(child, &status, 0) < 0 && errno == EINTR) {
   }
   return ResultOfWait(status);
+}
+
+void ForwardTermination() {
+  struct sigaction action{};
+  action.sa_flags = static_cast<int>(SA_RESETHAND | SA_RESTART);
+  action.sa_handler = [](int) {
+    got_sigterm = true;
+    const pid_t program = running_program;
+    if (program > 0) kill(program, SIGTERM);
+    if (program == 0) raise(SIGTERM);
+  };
+  sigaction(SIGTERM, &action, nullptr);
 }
 
 }  // namespace kv::kvctl

@@ -27,4 +27,8 @@ absl::Status CheckProgram(const std::string& name);
 ProgramResult RunProgram(std::vector<std::string> program, std::vector<std::string> variables,
                          std::optional<std::string_view> input = {});
 
+// Makes SIGTERM go to the program that RunProgram is running, and end kvctl once that has exited. A
+// second SIGTERM ends kvctl at once. Only one thread may run programs afterward.
+void ForwardTermination();
+
 }  // namespace kv::kvctl

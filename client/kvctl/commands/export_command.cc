@@ -164,6 +164,10 @@ Outcome ExportTree(const ExportArguments& arguments) {
         "--tree exports a whole prefix, so it cannot be combined with a range end, --from-key, "
         "--limit or --skip-unreadable");
   }
+  if (arguments.hex || (arguments.write_out != "simple" && !WantsJson(arguments))) {
+    return InvalidArgument(
+        "--tree prints YAML, or JSON with -w json; remove --hex and other formats");
+  }
   const std::string prefix = arguments.rest.empty() ? "" : arguments.rest[0];
   RETURN_IF_ERROR(CheckTreePrefix(prefix));
   ASSIGN_OR_RETURN(const bool serializable, Serializable(arguments.consistency));

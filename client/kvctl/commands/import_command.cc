@@ -59,6 +59,33 @@ struct NumberedPair : ImportedPair {
   uint64_t line = 0;
 };
 
+// Recognizes the output of `get --keys-only`, whose lines look like an export of empty values.
+class KeysOnlyCheck {
+ public:
+  explicit KeysOnlyCheck(const Session& session) : session_(session) {}
+
+  // Parses a line. Fails if it omits the value of a key that has one at the line's revision.
+  absl::StatusOr<ImportedPair> Parse(std::string_view line) {
+    ASSIGN_OR_RETURN(ImportedPair pair, ParseLine(line));
+    if (!pair.omits_value || pair.mod_revision == 0 || reads_left_ == 0) return pair;
+    pb::RangeRequest request;
+    request.set_key(pair.key);
+    const auto answer = session_.Call(client::kRange, request);
+    reads_left_ = answer.ok() ? reads_left_ - 1 : 0;  // An import needs no permission to read.
+    for (const mvccpb::KeyValue& stored : answer.response.kvs()) {
+      if (stored.mod_revision() != pair.mod_revision || stored.value().empty()) continue;
+      return InvalidArgument(
+          R"("value" is missing, as after --keys-only, so key {} would lose its value; to empty it, add "value":"")",
+          GoQuoted(pair.key.substr(0, 64)));
+    }
+    return pair;
+  }
+
+ private:
+  const Session& session_;
+  int reads_left_ = 16;  // A sample, so that a large import stays fast.
+};
+
 // Reads a regular file to its end, and then returns to where it began. Finds every malformed line,
 // and asks the server about the longest key and the largest pair.
 int CheckWholeFile(const std::string& name, std::FILE* file, const Session& session) {
@@ -67,13 +94,14 @@ int CheckWholeFile(const std::string& name, std::FILE* file, const Session& sess
   const auto size_of = [](const ImportedPair& pair) { return pair.key.size() + pair.value.size(); };
   const off_t start = ftello(file);
   NumberedPair longest, largest;
+  KeysOnlyCheck check(session);
   for (LineReader reader(file);;) {
     const absl::StatusOr<std::string> line = reader.Next();
     if (absl::IsOutOfRange(line.status())) break;
     if (absl::IsDataLoss(line.status()))
       return Fail(kInputOutput, name + " " + Text(line.status()));
     if (line.ok() && IsBlankLine(*line)) continue;
-    const absl::StatusOr<ImportedPair> pair = line.ok() ? ParseLine(*line) : line.status();
+    const absl::StatusOr<ImportedPair> pair = line.ok() ? check.Parse(*line) : line.status();
     if (!pair.ok()) {
       return Fail(kInvalidInput, fmt::format("{}:{}: {}; nothing was imported", name,
                                              reader.lines(), Text(pair.status())));
@@ -111,6 +139,7 @@ class Import {
         session_(session),
         client_(client),
         reader_(file),
+        check_(session),
         start_(start),
         lines_(start),
         saved_line_(start.line) {}
@@ -176,7 +205,7 @@ class Import {
     if (!line.ok()) {
       pair = line.status();
     } else if (!blank) {
-      pair = ParseLine(*line);
+      pair = check_.Parse(*line);
     }
     lock.lock();
     if (line.ok()) lines_.Read(*line);
@@ -194,6 +223,8 @@ class Import {
       ++expired_;
       return Acknowledge(reader_.lines());
     }
+    if (pair->omits_value) ++omitted_values_;
+    saw_value_ |= !pair->omits_value;
     if (pair->has_lease && !pair->ttl_seconds) ++pairs_without_ttl_;
     auto put = std::make_shared<Put>(Put{*std::move(pair), reader_.lines()});
     // Wait until any earlier put of the same key is acknowledged.
@@ -357,6 +388,10 @@ class Import {
       Warn(fmt::format("{} had a lease but no \"ttl_seconds\", and will not expire",
                        CountOfKeys(pairs_without_ttl_)));
     }
+    if (omitted_values_ > 0 && !saw_value_) {
+      Warn(fmt::format("no line has a \"value\", as after --keys-only, so {} got an empty one",
+                       CountOfKeys(omitted_values_)));
+    }
     if (expired_ > 0) {
       Warn(fmt::format("skipped {} that had expired before the export", CountOfKeys(expired_)));
     }
@@ -407,6 +442,9 @@ class Import {
 
   // Only the main thread uses these fields.
   LineReader reader_;
+  KeysOnlyCheck check_;
+  int64_t omitted_values_ = 0;
+  bool saw_value_ = false;
   const Progress start_;
 
   std::mutex mutex_;  // Guards the fields below.

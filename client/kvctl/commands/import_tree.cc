@@ -9,6 +9,7 @@
 #include <span>
 #include <vector>
 
+#include "absl/strings/str_replace.h"
 #include "absl/time/clock.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/output/config_tree.h"
@@ -17,6 +18,7 @@
 #include "client/kvctl/remote/bulk_writes.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"
+#include "proto/error_texts.h"
 
 namespace kv::kvctl {
 namespace {
@@ -25,6 +27,9 @@ constexpr size_t kListedChangesMax = 20;  // --dry-run lists all.
 // The parts of a tree that needs several transactions stay within the default limits.
 constexpr size_t kKeysPerTreePart = 128;
 constexpr size_t kBytesPerTreePart = 1 << 20;
+// The server limits the keys that a transaction compares, and their bytes.
+constexpr size_t kRangeGuardKeysMax = 50'000;
+constexpr size_t kRangeGuardBytesMax = 16 << 20;
 constexpr absl::Duration kTreeRetryDelay = absl::Milliseconds(100);
 
 struct TreeChange {
@@ -44,14 +49,31 @@ struct TreeChange {
 };
 using TreeChanges = std::span<const TreeChange>;
 
-// Returns a transaction that makes all the changes, unless one of their keys has changed.
-pb::TxnRequest GuardedTxn(TreeChanges changes) {
+pb::Compare KeyIsAt(const std::string& key, int64_t mod_revision) {
+  pb::Compare guard;
+  guard.set_key(key);
+  guard.set_target(pb::Compare::MOD);
+  guard.set_mod_revision(mod_revision);
+  return guard;
+}
+
+// Holds unless a key in the range is written after `revision`. It can't notice a deletion.
+pb::Compare RangeIsAt(const kvd::KeyRange& range, int64_t revision) {
+  pb::Compare guard;
+  guard.set_key(range.begin);
+  guard.set_range_end(range.end);
+  guard.set_target(pb::Compare::MOD);
+  guard.set_result(pb::Compare::LESS);
+  guard.set_mod_revision(revision + 1);
+  return guard;
+}
+
+// Returns a transaction that makes all the changes, unless one of their keys has changed or one of
+// `guards` fails.
+pb::TxnRequest GuardedTxn(TreeChanges changes, std::span<const pb::Compare> guards = {}) {
   pb::TxnRequest txn;
   for (const TreeChange& change : changes) {
-    pb::Compare& unchanged = *txn.add_compare();
-    unchanged.set_key(change.key);
-    unchanged.set_target(pb::Compare::MOD);
-    unchanged.set_mod_revision(change.mod_revision);
+    *txn.add_compare() = KeyIsAt(change.key, change.mod_revision);
     if (change.wanted == nullptr) {
       txn.add_success()->mutable_request_delete_range()->set_key(change.key);
       continue;
@@ -61,6 +83,7 @@ pb::TxnRequest GuardedTxn(TreeChanges changes) {
     put.set_value(change.wanted->text);
     put.set_ignore_lease(change.has_lease);
   }
+  for (const pb::Compare& guard : guards) *txn.add_compare() = guard;
   return txn;
 }
 
@@ -87,6 +110,7 @@ class TreeImport {
                                          PrintableName(options_.prefix))));
       }
       CatchInterrupts();
+      if (parts_.size() == 1) ChooseGuards();
       for (const TreeChanges part : parts_) {
         if (const absl::Status status = Apply(part); !status.ok()) return Stop(status);
         applied_ += part.size();
@@ -125,6 +149,13 @@ class TreeImport {
 
   void PlanStoredKey(const mvccpb::KeyValue& stored, const ConfigValue* wanted) {
     const bool has_lease = stored.lease() != 0;
+    // Other programs keep writing their own keys, so guarding those could fail every time.
+    const bool is_ours = !has_lease && (wanted != nullptr || options_.prune);
+    if (is_ours && !in_run_) runs_.emplace_back().begin = stored.key();
+    if (is_ours) runs_.back().end = stored.key() + '\0';
+    in_run_ = is_ours;
+    run_keys_ += is_ours ? 1 : 0;
+    run_bytes_ += is_ours ? stored.key().size() : 0;
     if (wanted == nullptr) {
       if (!options_.prune) return;
       if (has_lease) {
@@ -135,6 +166,7 @@ class TreeImport {
       if (has_lease && expiring_++ == 0) first_expiring_ = stored.key();
       if (wanted->text == stored.value()) {
         ++unchanged_;
+        if (is_ours) unchanged_guards_.push_back(KeyIsAt(stored.key(), stored.mod_revision()));
         return;
       }
     }
@@ -193,6 +225,29 @@ class TreeImport {
     return true;
   }
 
+  // Fills the room that is left in the only transaction with guards for the unchanged keys, so that
+  // two imports can't both succeed and leave a mix of their files.
+  void ChooseGuards() {
+    const auto fits = [this] {
+      if (guards_.empty()) return true;
+      const pb::TxnRequest txn = GuardedTxn(changes_, guards_);
+      return !ExceedsLimits(Retrying([&] { return Rehearse(session_, txn); }).status);
+    };
+    guards_ = std::move(unchanged_guards_);
+    const bool may_use_ranges =
+        run_keys_ <= kRangeGuardKeysMax && run_bytes_ <= kRangeGuardBytesMax;
+    if (may_use_ranges && options_.prune && spared_ + expiring_ == 0) {
+      guards_.push_back(RangeIsAt(kvd::KeyRange::Prefix(options_.prefix), revision_));
+      runs_ = {kvd::KeyRange::Prefix(options_.prefix)};
+    }
+    if (fits()) return;
+    if (may_use_ranges) {
+      guards_.clear();
+      for (const kvd::KeyRange& run : runs_) guards_.push_back(RangeIsAt(run, revision_));
+    }
+    while (!fits()) guards_.resize(guards_.size() / 2);
+  }
+
   // The guards make it safe to repeat a transaction whose outcome is unknown.
   client::CallResult<pb::TxnResponse> Retrying(
       absl::FunctionRef<client::CallResult<pb::TxnResponse>()> call) const {
@@ -206,7 +261,7 @@ class TreeImport {
 
   absl::Status Apply(TreeChanges part) {
     if (Interrupted()) return absl::CancelledError("interrupted");
-    const pb::TxnRequest txn = GuardedTxn(part);
+    const pb::TxnRequest txn = GuardedTxn(part, guards_);
     const auto answer = Retrying([&] {
       auto attempt = session_.Call(client::kTxn, txn);
       if (attempt.outcome == client::WriteOutcome::kUnknown) in_doubt_ = part.size();
@@ -232,7 +287,7 @@ class TreeImport {
     if (answer.response.responses_size() != std::ssize(part)) {
       return absl::UnknownError("the server's response to a transaction is incomplete");
     }
-    const TreeChange* modified = &part.front();
+    const TreeChange* modified = nullptr;
     bool applied = true;
     for (int i = answer.response.responses_size() - 1; i >= 0; --i) {
       const TreeChange& change = part[static_cast<size_t>(i)];
@@ -243,8 +298,9 @@ class TreeImport {
                      : !found.empty() && found[0].value() == change.wanted->text;
     }
     if (applied) return absl::OkStatus();
-    return Aborted("key {} was modified concurrently, so check it with --dry-run",
-                   GoQuoted(modified->key));
+    return Aborted("{} was modified concurrently, so check it with --dry-run",
+                   modified == nullptr ? "a key under " + GoQuoted(options_.prefix)
+                                       : "key " + GoQuoted(modified->key));
   }
 
   int Stop(const absl::Status& status) const {
@@ -256,7 +312,9 @@ class TreeImport {
     }
     Exit code = absl::IsAborted(status) ? kConflict : kError;
     if (Interrupted()) code = kInterrupted;
-    return Fail(code, fmt::format("{}; {}", Text(status), state));
+    // The server's "nothing was changed" is only true of the last transaction.
+    const std::string cause = absl::StrReplaceAll(Text(status), {{kAdviceSeparator, "; "}});
+    return Fail(code, fmt::format("{}; {}", cause, state));
   }
 
   // Shows values only for --dry-run, so that a deployment's log doesn't collect secrets.
@@ -334,7 +392,15 @@ class TreeImport {
   const ConfigTree& tree_;
 
   std::vector<TreeChange> changes_;
-  std::vector<TreeChanges> parts_;  // Each is one transaction.
+  std::vector<TreeChanges> parts_;             // Each is one transaction.
+  std::vector<pb::Compare> unchanged_guards_;  // One for each unchanged key without a lease.
+  std::vector<kvd::KeyRange>
+      runs_;  // Ranges with only keys that the import sets, keeps or deletes.
+  bool in_run_ = false;
+  size_t run_keys_ = 0;
+  size_t run_bytes_ = 0;
+  std::vector<pb::Compare>
+      guards_;  // What an atomic import checks besides the keys that it changes.
   std::array<size_t, TreeChange::kKinds> counts_ = {};
   int64_t unchanged_ = 0;
   int64_t spared_ = 0;    // Keys that --prune leaves, because they have a lease.

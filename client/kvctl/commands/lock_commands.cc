@@ -14,6 +14,7 @@
 #include "absl/functional/function_ref.h"
 #include "client/backend.h"
 #include "client/kvctl/cli/program.h"
+#include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/supervisor.h"
 #include "client/kvctl/commands/commands.h"
@@ -267,8 +268,8 @@ Outcome ShowHolder(const Arguments& arguments) {
 }
 
 struct LockArguments : Arguments {
-  int64_t ttl =
-      Bind(&ttl, "ttl", "seconds until the lock is released if its holder is killed", "10");
+  std::string ttl =
+      Bind(&ttl, "ttl", "time until a killed holder's lock is released (default unit: s)", "10");
   bool holder =
       Bind(&holder, "holder", "show the current holder and the number of waiters, then exit");
   bool keep_running =
@@ -289,10 +290,11 @@ Outcome HoldLock(const LockArguments& arguments) {
     return InvalidArgument("--keep-running requires a program");
   }
   if (arguments.holder) return ShowHolder(arguments);
+  ASSIGN_OR_RETURN(const int64_t ttl, ParseTtlSeconds(arguments.ttl));
+  if (ttl < 0 && !CalledAsEtcd()) return InvalidArgument("--ttl must not be negative");
   const absl::Duration wait = has_timeout ? arguments.timeout : absl::InfiniteDuration();
   if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
-  return AcquireAndHold(arguments, {.ttl = absl::Seconds(arguments.ttl), .wait = wait},
-                        "session expired",
+  return AcquireAndHold(arguments, {.ttl = absl::Seconds(ttl), .wait = wait}, "session expired",
                         {.words = {arguments.rest.begin() + 1, arguments.rest.end()},
                          .keep_running = arguments.keep_running});
 }

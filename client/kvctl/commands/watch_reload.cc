@@ -100,6 +100,7 @@ class Reloader {
 
 Outcome ReloadOnChanges(const Session& session, const kvd::KeyRange& keys,
                         const std::vector<std::string>& program) {
+  ForwardTermination();
   Reloader reloader(session, keys, program);
   absl::Status read = reloader.ReadAll();
   while (read.ok()) {

@@ -48,6 +48,13 @@ absl::Status FlattenInto(ConfigTree& tree, size_t& bytes, YamlNode& map, const s
       RETURN_IF_ERROR(FlattenInto(tree, bytes, entry, key + "/"));
       continue;
     }
+    if (entry.is_swallowed) {
+      return InvalidArgument(
+          "line {}: {} would be empty, because YAML takes text that begins with #, &, >, |, ! or "
+          "{{ "
+          "for syntax; quote the value, or write \"\" for an empty one",
+          entry.line, GoQuoted(key));
+    }
     const auto [first, is_new] = tree.emplace(key, ConfigValue{std::move(entry.text), entry.line});
     if (!is_new) {
       return InvalidArgument("line {}: duplicate key {}, which is also on line {}", entry.line,
@@ -95,7 +102,7 @@ bool HasEscapedCharacter(std::string_view text, std::string_view except = "") {
 // Whether the text needs no quotes. Text such as no, 010 and 1.10 gets them although kvctl would
 // read it back, because other YAML tools would rewrite it.
 bool CanBePlain(std::string_view text) {
-  if (text.empty()) return false;
+  if (text.empty() || BeginsWithUnicodeSpace(text)) return false;
   if (text == "true" || text == "false") return true;
   if (const auto number = ParseNumber<int32_t>(text)) return std::to_string(*number) == text;
   for (const char* word : {"true", "false", "null", "yes", "no", "on", "off", "y", "n"}) {
@@ -199,7 +206,7 @@ absl::StatusOr<ConfigTree> ParseConfigTree(std::string_view bytes, const std::st
   absl::StatusOr<YamlNode> root = LoadYaml(bytes, kConfigTreeBytesMax);
   // An export of a single key is also a valid mapping.
   const absl::StatusOr<ImportedPair> line = ParseLine(bytes.substr(0, bytes.find('\n')));
-  if (line.ok() && (line->is_exported || !root.ok())) {
+  if (line.ok() && (line->mod_revision != 0 || !root.ok())) {
     return InvalidArgument("line 1: this is in the JSON lines format; import it without --tree");
   }
   RETURN_IF_ERROR(root.status());

@@ -6,6 +6,7 @@
 #include <cstring>
 #include <nlohmann/json.hpp>
 
+#include "absl/strings/ascii.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "base/text_file.h"
@@ -106,6 +107,19 @@ bool IsBinaryKey(std::string_view key) {
          std::ranges::any_of(key, [](unsigned char byte) { return byte < ' ' || byte == 0x7f; });
 }
 
+bool IsBinaryValue(std::string_view value) {
+  return Utf8Bytes(value) < value.size() ||
+         std::ranges::any_of(
+             value, [](unsigned char byte) { return byte < ' ' && !absl::ascii_isspace(byte); });
+}
+
+// Encoded text nearly always has digits, padding or capitals after its first character.
+bool LooksLikeWords(std::string_view base64) {
+  return std::ranges::all_of(base64.substr(1), [](unsigned char byte) {
+    return absl::ascii_islower(byte) || byte == '/';
+  });
+}
+
 }  // namespace
 
 bool IsBlankLine(std::string_view line) { return Trim(WithoutByteOrderMark(line)).empty(); }
@@ -120,21 +134,32 @@ absl::StatusOr<ImportedPair> ParseLine(std::string_view line) {
   LineFields fields;
   if (!nlohmann::json::sax_parse(line, &fields)) return fields.status();
   ImportedPair pair;
-  pair.is_exported = fields[kCreated] || fields[kModified] || fields[kVersion];
+  const bool is_exported = fields[kCreated] || fields[kModified] || fields[kVersion];
+  pair.mod_revision = ParseNumber<int64_t>(fields[kModified].value_or("0")).value_or(0);
+  pair.omits_value = !fields[kValue];
   pair.has_lease = fields[kLease].value_or("0") != "0";
   ASSIGN_OR_RETURN(pair.key, BytesField(fields, kKey));
   if (pair.key.empty()) return InvalidArgument("\"key\" is missing or empty");
   // Names such as /app/env happen to be valid base64, but padding shows that a key was encoded.
-  if (!pair.is_exported && !fields[kKey]->ends_with('=') && IsBinaryKey(pair.key)) {
+  if (!is_exported && !fields[kKey]->ends_with('=') && IsBinaryKey(pair.key)) {
     return InvalidArgument(
         "\"key\" must be base64, and {} decodes to binary data; {}. If you do want a binary key, "
         "add \"version\":1 to the line",
         GoQuoted(fields[kKey]->substr(0, 64)), kUseTreeAdvice);
   }
-  if (!pair.is_exported && !fields[kValue]) {
+  if (!is_exported && pair.omits_value) {
     return InvalidArgument(R"("value" is missing; for an empty value, write "value":"")");
   }
   ASSIGN_OR_RETURN(pair.value, BytesField(fields, kValue));
+  // A few words, such as "file", even decode to text. Then the value gives them away.
+  if (!is_exported && LooksLikeWords(*fields[kKey]) && !fields[kValue]->ends_with('=') &&
+      IsBinaryValue(pair.value)) {
+    return InvalidArgument(
+        "\"key\" and \"value\" must be base64, but they decode to {} and binary data; {}. If you "
+        "do "
+        "want that, add \"version\":1 to the line",
+        GoQuoted(pair.key.substr(0, 64)), kUseTreeAdvice);
+  }
   if (fields[kTtl]) {
     pair.ttl_seconds = ParseNumber<int64_t>(*fields[kTtl]).value_or(-1);
     if (*pair.ttl_seconds < (pair.has_lease ? 0 : 1) || *pair.ttl_seconds > kLineTtlMax) {

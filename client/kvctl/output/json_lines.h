@@ -22,11 +22,13 @@ struct ImportedPair {
   std::string value;
   bool has_lease = false;
   std::optional<int64_t> ttl_seconds = {};  // 0 if the key had expired when it was exported.
-  bool is_exported = false;                 // Whether the line has revisions or a version.
+  int64_t mod_revision = 0;                 // 0 if the line has none.
+  bool omits_value = false;
 };
 
-// Parses one line that isn't blank. Only an exported line may omit its value, which is then empty.
-// The error message describes the problem, but does not contain the line number.
+// Parses one line that isn't blank. Only a line with revisions or a version may omit its value,
+// which is then empty. The error message describes the problem, but does not contain the line
+// number.
 absl::StatusOr<ImportedPair> ParseLine(std::string_view line);
 bool IsBlankLine(std::string_view line);
 

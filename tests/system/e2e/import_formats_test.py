@@ -86,6 +86,7 @@ def test_a_bad_line_is_refused_before_any_line_is_written(store):
     good, key = line("first", "1"), encoded("live")
     for bad, words in {
         '{"key":"/app/env","value":"prod"}': "binary.*--tree",
+        **{f'{{"key":"{word}","value":"prod"}}': "binary.*--tree" for word in ("file", "disk", "edit", "List")},
         '{"key":"/app/name","value":"prod"}': "base64.*--tree",
         f'{{"key":"{key}","Value":"YQ=="}}': 'unknown field "Value"',
         store.kvctl("find", "live", "-w", "json").stdout: 'unknown field "size"',
@@ -133,6 +134,23 @@ def test_lines_of_release_0_4_0_and_of_other_tools_import(store):
         store.clear()
         assert re.search("1 key had a lease.*will not expire", store.load(text).stderr)
         assert store.pairs() == expected
+
+
+def test_an_encoded_key_without_padding_may_have_a_binary_value(store):
+    store.load(line("foo", b"\xff\0\1") + line("bin", "abc") + line("~)^", b"\xff\0\1", version=1))
+    assert store.pairs() == {b"foo": b"\xff\0\1", b"bin": b"abc", b"~)^": b"\xff\0\1"}
+
+
+def test_a_list_of_keys_does_not_empty_them(store):
+    store.tree("empty:\nlive: value\n")
+    listed = json.loads(store.kvctl("get", "/app/", "--prefix", "--keys-only", "-w", "json").stdout)["kvs"]
+    lines = "".join(json.dumps(pair) + "\n" for pair in listed)
+    store.refuses(lines, 'input:2: .*--keys-only.*"/app/live"')
+    assert store.kvctl("import", "-", stdin=lines, check=False).returncode == 3
+    assert store.texts() == {"/app/empty": "", "/app/live": "value"}
+    assert store.load(store.kvctl("export").stdout).stderr == ""
+    store.clear()
+    assert re.search("--keys-only.*2 keys", store.load(lines).stderr)
 
 
 def test_lines_keep_expiry(store):
@@ -224,6 +242,14 @@ def test_a_tree_arrives_as_typed_in_one_revision(store):
         assert store.texts() == {"/a/b": "1.5", "/a/c": "true", "/a/d": "null", "/e": document["e"], "/<<": "x"}
 
 
+def test_a_tree_may_resemble_what_is_refused(store):
+    store.tree('%YAML 1.2\n---\na: # see: #1\nb: ## c\nc: #d\n  "e": #\n"%f": &f ""\n"\u00a0g": {h: , i: *f}\nj: |\n  %k\n')
+    expected = dict.fromkeys(["/app/a", "/app/b", "/app/c/e", "/app/%f", "/app/\u00a0g/h", "/app/\u00a0g/i"], "")
+    assert store.texts() == {**expected, "/app/j": "%k\n"}
+    store.tree('{"key":"abcd","version":"2"}', "--prune")
+    assert store.texts() == {"/app/key": "abcd", "/app/version": "2"}
+
+
 def test_a_bad_tree_changes_nothing(store):
     store.kvctl("put", "/app/live", "value")
     bomb = "".join(f"n{n + 1}: &n{n + 1} {{a: *n{n}, b: *n{n}}}\n" for n in range(40))
@@ -236,6 +262,16 @@ def test_a_bad_tree_changes_nothing(store):
         "a/:\n  b: 1\n": "line 1: .*empty path segment",
         '"": 1\n': "line 1: .*empty path segment",
         "a: 1\n---\nb: 2\n": "line 2: .*second document",
+        **{
+            f"a: 1\nb: {value}\n{rest}": 'line 2: "/app/b.*would be empty.*quote'
+            for value in ("&Xy12abc", "#ff0000", ">5", ">", "|", "!", "{name}", "{c:1}", '{"c"}', "{c: 1, d}")
+            for rest in ("", "z: 1\n")
+        },
+        "%cpu: 90\na: 1\n": "line 1: .*directive.*quote",
+        "a: 1\n%cpu: 90\n": "line 2: .*directive.*quote",
+        "a:\n\tb: 1\n": "line 2: .*with a tab",
+        "a:\n  b: 1\n\tc: 1\n": "line 3: .*with a tab",
+        "a:\n\u00a0\u00a0b: 1\n": "line 2: .*no-break",
         "a: !secret x\n": "line 1: .*tags",
         'a: "open\nb: 2\n': "quote",
         "a=1\nb=2\n": "expected a mapping",
@@ -304,6 +340,38 @@ def numbered(count, value="v"):
     return "".join(f"k{n:03}: {value}\n" for n in range(count))
 
 
+@pytest.mark.parametrize("size", [2, 300])
+def test_two_tree_imports_never_leave_a_mix(store, size):
+    rest = numbered(size - 2)
+    store.tree(rest + "y: 1\nz: 1\nold: 1\n")
+    with store.terminal(rest + "y: 2\nz: 1\n", "--prune") as terminal:
+        terminal.expect("[y/N] ")
+        store.tree(rest + "y: 1\nz: 2\n")
+        terminal.type("y\n")
+        assert terminal.finish().code == 9 and "nothing was imported" in terminal.text
+    assert (store.texts()["/app/y"], store.texts()["/app/z"]) == ("1", "2")
+
+
+@pytest.mark.parametrize("size", [2, 300])
+def test_a_tree_import_tolerates_writes_to_leased_keys(store, size):
+    store.tree(numbered(size) + "old: 1\n")
+    store.kvctl("put", "/app/k000-alive", "1", "--ttl=1h")
+    with store.terminal(numbered(size), "--prune") as terminal:
+        terminal.expect("[y/N] ")
+        store.kvctl("put", "/app/k000-alive", "2", "--ttl=1h")
+        terminal.type("y\n")
+        assert terminal.finish().code == 0
+    assert "/app/old" not in store.texts()
+
+
+def test_a_tree_import_that_exceeds_a_quota_says_what_it_applied():
+    with single() as cluster:
+        store = Store(cluster.start())
+        store.kvctl("quota", "set", "/app/", "--keys=150")
+        error = store.tree(numbered(200), code=1).stderr
+        assert "128 of 200 changes" in error and "nothing was" not in error
+
+
 def test_a_large_tree_says_beforehand_that_it_is_not_atomic(store):
     before = store.revision()
     assert store.tree(numbered(128)).stderr == ""
@@ -348,7 +416,8 @@ def test_a_tree_export_is_readable_or_refused(store):
         assert (done.returncode, done.stdout) == (4, "")
         assert re.search(f'key "/app/.*{words}.*JSON lines', done.stderr)
         store.client.do("KV/DeleteRange", key=put["key"])
-    assert store.kvctl("export", "--tree", "/app/", "--limit=1", check=False).returncode == 128
+    for flag in "--limit=1", "--hex", "--write-out=table":
+        assert store.kvctl("export", "--tree", "/app/", flag, check=False).returncode == 128
     for pattern in ("--tree", "/app/*/"), ("/app/*", "--prefix"):
         assert "not a wildcard" in store.kvctl("export", *pattern).stderr
 

@@ -201,6 +201,16 @@ def test_a_flag_that_would_be_ignored_is_refused(store):
     assert store.run("get k --limit 1 --limit 2 --rev -1", program=alias("etcdctl")) == ""
 
 
+def test_sizes_and_ttls_take_units(store):
+    store.run("put k --max-request-bytes 2Ki", stdin="x" * 1900)
+    store.run("put k --max-request-bytes 1Ki", stdin="x" * 1900, code=1)
+    store.run("get k --max-recv-bytes 2Ki")
+    store.run("get k --max-recv-bytes 1Ki", code=1)
+    assert "2Mi" in store.run("get k --max-recv-bytes 2x", code=128)
+    holder = shlex.join([str(BIN / "kvctl"), *store.flags, "lock", "l", "--holder", "-w", "json"])
+    assert json.loads(store.run(f"lock l --ttl 1h -- {holder}"))["ttl"] == pytest.approx(3600, rel=0.05)
+
+
 def test_the_file_of_contexts_is_used_or_refused(folder):
     file = folder / "kvd/config.yaml"
     file.parent.mkdir()
@@ -220,6 +230,7 @@ def test_the_file_of_contexts_is_used_or_refused(folder):
         (clean + "    cacret:\n", ["line 6", "cacret"]),
         (clean + "    password-command: [pass, show]\n", ["line 6", "single value"]),
         (clean + "    discovery-srv: example.test\n", ["line 6", "endpoints"]),
+        (clean.replace("[h:1, h:2]", ""), ["line 4", "endpoints has no value"]),
         (clean + "    dial-timeout: 5\n", ["line 6", "unit"]),
         (gzip.compress(clean.encode()), ["gzip"]),
     ]:

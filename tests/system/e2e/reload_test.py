@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 
 import pytest
 
@@ -64,6 +65,19 @@ def test_after_a_compaction_the_program_gets_the_current_contents(new_cluster, f
         terminal.expect("<5 has 1>")
         assert "compacted" in terminal.text
     assert [(folder / name).read_text() for name in "45"] == ["c", "d"]
+
+
+def test_sigterm_ends_the_program_and_then_the_watch(new_cluster, folder):
+    cluster = new_cluster(1).start()
+    script = "trap 'echo cleaned; exit' TERM; echo started; while :; do sleep 0.05; done"
+    with watch(cluster, folder, "k", "--reload", script=script) as terminal:
+        terminal.expect("started")
+        terminal.process.kill(signal.SIGTERM)
+        assert terminal.finish().code == -signal.SIGTERM and "cleaned" in terminal.text
+    with watch(cluster, folder, "k", "--reload", script="exit 3") as terminal:
+        terminal.expect("exit status 3")
+        terminal.process.kill(signal.SIGTERM)
+        assert terminal.finish().code == -signal.SIGTERM
 
 
 def test_without_the_flag_the_program_runs_for_each_event(new_cluster, folder):

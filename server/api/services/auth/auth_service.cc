@@ -20,6 +20,7 @@ namespace {
 
 namespace pb = etcdserverpb;
 using kvd::internal::Kind;
+using HashOrError = absl::StatusOr<std::string>;
 
 constexpr absl::Duration kTokenMaintenanceInterval = absl::Milliseconds(250);
 // After each command, RecordTokens pauses this long for every token in the store, because applying
@@ -92,12 +93,9 @@ struct AuthReader {
 
 AuthService::AuthService(const Parts& parts)
     : parts_(parts),
-      loop_(parts.runtime.NewSequence("auth")),
       passwords_(&parts.runtime, parts.options.auth.bcrypt_cost,
                  static_cast<int>(std::clamp<uint64_t>(parts.options.processors / 4, 1, 8)),
-                 parts.sources) {
-  handle_->Open(loop_.get());
-}
+                 parts.sources) {}
 
 void AuthService::Start(RpcService& rpcs) {
   using Self = AuthService;
@@ -134,88 +132,81 @@ void AuthService::Start(RpcService& rpcs) {
                 &Self::Describe<pb::AuthRoleGetRequest, pb::AuthRoleGetResponse>);
   rpcs.AddUnary("Auth/RoleList", this,
                 &Self::Describe<pb::AuthRoleListRequest, pb::AuthRoleListResponse>);
-  if (parts_.context.auth_required()) After(absl::ZeroDuration(), &Self::SyncRootPassword);
+  if (parts_.context.auth_required()) actor_.Spawn(PollRootPassword());
   user_reconciler_.Start();
 }
 
 void AuthService::Stop() {
   user_reconciler_.Stop();
-  handle_->Close();
-  loop_->Stop();
+  actor_.Stop();
 }
 
 // Learners serve this method too, because a user must authenticate to query a learner's status.
-void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request, LoggedIn done) {
-  parts_.context.CatchUp(
-      OnLoop(handle_, [this, call, request = std::move(request),
-                       done = std::move(done)](const absl::Status& caught_up) mutable {
-        if (!caught_up.ok() && parts_.context.MustCatchUp(request.name()))
-          return AwaitCurrentUsers(call, std::move(request), std::move(done));
-        VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
-      }));
+void AuthService::Authenticate(const Call& call, pb::AuthenticateRequest request,
+                               Done<pb::AuthenticateResponse> done) {
+  actor_.Post([login = LogIn(call, std::move(request)), done = std::move(done)]() mutable {
+    std::move(login).Start(std::move(done));
+  });
 }
 
-// Makes a second attempt to catch up with the leader before authenticating. The first may have
-// failed only because the member is busy, or hasn't noticed a quorum loss yet. The wait ends after
-// about half of the client's timeout, which leaves the client time to try another member.
-void AuthService::AwaitCurrentUsers(const Call& call, pb::AuthenticateRequest request,
-                                    LoggedIn done) {
-  auto decide = [this, call, request = std::move(request),
-                 done = std::move(done)](const absl::Status& caught_up) mutable {
-    if (caught_up.ok() || !parts_.context.MustCatchUp(request.name()))
-      return VerifyPassword(call, std::move(request), caught_up.ok(), std::move(done));
-    std::move(done)(
-        absl::UnavailableError("this member cannot catch up with the leader, so its user data may "
-                               "be stale; authenticate with another member"));
-  };
-  Call wait;
-  const absl::Duration waited = parts_.options.election_timeout;
-  wait.timeout = std::max(parts_.context.TimeoutFor(call) / 2 - waited, waited / 10);
-  parts_.context.Read(wait, OnLoop(handle_, std::move(decide)));
-}
-
-void AuthService::VerifyPassword(const Call& call, pb::AuthenticateRequest request, bool has_quorum,
-                                 LoggedIn done) {
-  if (absl::Status ready = parts_.context.CheckAuthReady(); !ready.ok())
-    return std::move(done)(ready);
-  const std::shared_ptr<const Users> state = parts_.store.users();
-  if (!state->enabled) return std::move(done)(ToStatus(Error::kAuthNotEnabled));
-  const User* user = state->Find(request.name());
-  if (user != nullptr && user->no_password) {
-    parts_.audit.LoginFailed(call, request.name(), "the user has no password");
-    return std::move(done)(
-        absl::UnknownError("auth: authentication failed, password was given for no password user"));
-  }
-  auto verified = [this, call, has_quorum, exists = user != nullptr,
-                   principal = Principal{request.name(), state->revision},
-                   done = std::move(done)](const absl::StatusOr<std::string>& hash) mutable {
-    if (hash.ok()) {
-      OnLoggedIn(call, principal.user);
-      return IssueToken(principal, has_quorum, std::move(done));
+Task<pb::AuthenticateResponse> AuthService::LogIn(Call call, pb::AuthenticateRequest request) {
+  const std::string& name = request.name();
+  absl::Status caught_up = co_await actor_.AwaitOnLoop<absl::Status>(
+      [&](auto done) { parts_.context.CatchUp(std::move(done)); });
+  if (!caught_up.ok() && parts_.context.MustCatchUp(name)) {
+    // Try again, because the member may only be busy, or may not have noticed a quorum loss yet.
+    // The wait ends after about half of the client's timeout, which leaves it time to try another
+    // member.
+    Call wait;
+    const absl::Duration waited = parts_.options.election_timeout;
+    wait.timeout = std::max(parts_.context.TimeoutFor(call) / 2 - waited, waited / 10);
+    const absl::Status retried = co_await actor_.AwaitOnLoop<absl::Status>(
+        [&](auto done) { parts_.context.Read(wait, std::move(done)); });
+    if (!retried.ok() && parts_.context.MustCatchUp(name)) {
+      co_return absl::UnavailableError(
+          "this member cannot catch up with the leader, so its user data may "
+          "be stale; authenticate with another member");
     }
-    if (!absl::IsUnauthenticated(hash.status())) return std::move(done)(hash.status());
-    parts_.audit.LoginFailed(call, principal.user,
-                             exists ? "wrong password" : "the user does not exist");
-    std::move(done)(ToStatus(Error::kAuthFailed));
-  };
-  passwords_.Verify(call, request.name(), std::move(*request.mutable_password()),
-                    user == nullptr ? "" : user->password_hash, std::move(verified));
-}
+    caught_up = retried;
+  }
 
-void AuthService::IssueToken(const Principal& principal, bool has_quorum, LoggedIn done) {
-  absl::StatusOr<std::string> token = parts_.tokens.Issue(principal, parts_.tokens.Now());
-  if (!token.ok()) return std::move(done)(token.status());
-  // Delay the response until the token is recorded in the Raft log. Other members would reject an
-  // unrecorded token after the next signing key rotation.
-  const bool waits_for_record = has_quorum && parts_.tokens.NeedsRecord(*token);
+  CO_RETURN_IF_ERROR(parts_.context.CheckAuthReady());
+  std::shared_ptr<const Users> state = parts_.store.users();
+  if (!state->enabled) co_return ToStatus(Error::kAuthNotEnabled);
+  const User* user = state->Find(name);
+  if (user != nullptr && user->no_password) {
+    parts_.audit.LoginFailed(call, name, "the user has no password");
+    co_return absl::UnknownError(
+        "auth: authentication failed, password was given for no password user");
+  }
+  // The users may change during bcrypt, so the token gets the revision that the hash comes from.
+  const Principal principal{name, state->revision};
+  const bool exists = user != nullptr;
+  const std::string hash = exists ? user->password_hash : "";
+  state.reset();  // Otherwise, queued logins could keep many old copies of the users in memory.
+  const HashOrError verified = co_await actor_.AwaitOnLoop<HashOrError>([&](auto done) {
+    passwords_.Verify(call, name, std::move(*request.mutable_password()), hash, std::move(done));
+  });
+  if (absl::IsUnauthenticated(verified.status())) {
+    parts_.audit.LoginFailed(call, name, exists ? "wrong password" : "the user does not exist");
+    co_return ToStatus(Error::kAuthFailed);
+  }
+  CO_RETURN_IF_ERROR(verified.status());
+  OnLoggedIn(call, name);
+
+  CO_ASSIGN_OR_RETURN(const std::string token, parts_.tokens.Issue(principal, parts_.tokens.Now()));
   pb::AuthenticateResponse response;
   parts_.context.FillCurrentHeader(response.mutable_header());
-  response.set_token(*std::move(token));
-  if (!waits_for_record) return std::move(done)(std::move(response));
-  handle_->Post([this, respond = std::bind_front(std::move(done), std::move(response))]() mutable {
-    waiting_logins_.emplace_back(std::move(respond));
-    RecordTokens();
-  });
+  response.set_token(token);
+  // Delay the response until the token is recorded in the Raft log. Other members would reject an
+  // unrecorded token after the next signing key rotation.
+  if (caught_up.ok() && parts_.tokens.NeedsRecord(token)) {
+    co_await Await<bool>([&](auto done) {
+      waiting_logins_.emplace_back(std::bind_front(std::move(done), true));
+      StartRecording();
+    });
+  }
+  co_return response;
 }
 
 // Proposes the request as it is. This serves the methods that have no password to hash first.
@@ -292,8 +283,8 @@ void AuthService::Change(const Call& call, Kind kind, std::string body, Changed 
 template <typename Request, typename Response>
 void AuthService::Describe(const Call& call, Request request, Done<Response> done) {
   parts_.context.Read(
-      call, OnLoop(handle_, [this, principal = call.principal, request = std::move(request),
-                             done = std::move(done)](absl::Status status) mutable {
+      call, OnLoop(actor_.handle(), [this, principal = call.principal, request = std::move(request),
+                                     done = std::move(done)](absl::Status status) mutable {
         const std::shared_ptr<const Users> state = parts_.store.users();
         Response response;
         if (status.ok()) {
@@ -306,101 +297,101 @@ void AuthService::Describe(const Call& call, Request request, Done<Response> don
       }));
 }
 
-void AuthService::After(absl::Duration delay, void (AuthService::*step)()) {
-  loop_->PostAfter(delay, [this, step] { (this->*step)(); });
-}
+void AuthService::StartTokenMaintenance() { actor_.Spawn(MaintainTokens()); }
 
-void AuthService::StartTokenMaintenance() {
-  handle_->Post([this] {
-    if (!maintaining_tokens_) MaintainTokens();
-  });
-}
-
-void AuthService::MaintainTokens() {
-  maintaining_tokens_ = parts_.store.users()->enabled;
-  if (!maintaining_tokens_) return;
-  RecordTokens();
-  std::optional<std::string> command;
-  if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.tokens.Now());
-  if (!command) return After(kTokenMaintenanceInterval, &AuthService::MaintainTokens);
-  const auto proposed = [this](const ProposalResult& result) {
-    if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-      spdlog::info("rotated the token signing key");
+Task<> AuthService::MaintainTokens() {
+  if (std::exchange(maintaining_tokens_, true)) co_return absl::OkStatus();
+  while (parts_.store.users()->enabled) {
+    StartRecording();
+    std::optional<std::string> command;
+    if (parts_.replica.leading()) command = parts_.tokens.KeyCommand(parts_.tokens.Now());
+    if (command) {
+      const absl::Status rotated = co_await Propose(
+          *std::move(command), RequestTimeout(parts_.options), Replica::Route::kThisLeader);
+      if (rotated.ok()) spdlog::info("rotated the token signing key");
     }
-    After(kTokenMaintenanceInterval, &AuthService::MaintainTokens);
-  };
-  parts_.replica.Propose(*std::move(command), RequestTimeout(parts_.options),
-                         OnLoop(handle_, proposed), Replica::Route::kThisLeader);
-}
-
-// Proposes a command that records tokens in the Raft log, then responds to the waiting Authenticate
-// calls. Those calls succeed even if the proposal fails, because MaintainTokens retries it.
-void AuthService::RecordTokens() {
-  if (recording_) return;
-  recording_ = true;
-  auto proposed = [this,
-                   logins = std::exchange(waiting_logins_, {})](const ProposalResult&) mutable {
-    for (Loop::Task& respond : logins) std::move(respond)();
-    loop_->PostAfter(kRecordPausePerToken * parts_.store.token_expiries()->size(), [this] {
-      recording_ = false;
-      if (!waiting_logins_.empty()) RecordTokens();
-    });
-  };
-  // Propose nothing while there is no leader. The command drops tokens that have expired by this
-  // member's clock, and without a leader that may be an incorrect wall clock instead of cluster
-  // time.
-  if (parts_.replica.leader() == 0) return proposed({});
-  std::optional<std::string> command = parts_.tokens.RecordCommand(parts_.tokens.Now());
-  if (!command) return proposed({});
-  parts_.replica.Propose(
-      *std::move(command), parts_.options.election_timeout,
-      [handle = handle_, proposed = std::move(proposed)](ProposalResult result) mutable {
-        handle->Post(std::bind_front(std::move(proposed), std::move(result)));
-      });
-}
-
-// Polls --auth-root-password-file and updates the root password. Once authentication is enabled,
-// only the leader updates it, because the members' files differ during a password change.
-void AuthService::SyncRootPassword() {
-  const std::shared_ptr<const Users> state = parts_.store.users();
-  const absl::StatusOr<auth::PasswordFile> password =
-      passwords_.ReadRootPassword(parts_.options.auth.root_password_file);
-  const bool status_changed = root_file_error_ != password.status();
-  root_file_error_ = password.status();
-  if (status_changed && !password.ok()) {
-    spdlog::warn("--auth-root-password-file: {}", Message(password.status()));
+    co_await actor_.Sleep(kTokenMaintenanceInterval);
   }
-  if (!password.ok()) return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
+  maintaining_tokens_ = false;
+  co_return absl::OkStatus();
+}
+
+void AuthService::StartRecording() {
+  if (std::exchange(recording_, true)) return;
+  RecordTokens().Start([this](const absl::Status&) { recording_ = false; });
+}
+
+// Proposes a command that records tokens in the Raft log, then resumes the logins that waited for
+// it. Repeats that until no login is waiting.
+Task<> AuthService::RecordTokens() {
+  do {
+    std::vector<Loop::Task> logins = std::exchange(waiting_logins_, {});
+    // Propose nothing while there is no leader. The command drops tokens that have expired by this
+    // member's clock, and without a leader that may be an incorrect wall clock instead of cluster
+    // time.
+    std::optional<std::string> command;
+    if (parts_.replica.leader() != 0) command = parts_.tokens.RecordCommand(parts_.tokens.Now());
+    if (command) {
+      const absl::Status recorded = co_await Propose(
+          *std::move(command), parts_.options.election_timeout, Replica::Route::kAnyLeader);
+      recorded.IgnoreError();  // The logins succeed anyway, because MaintainTokens retries.
+    }
+    for (Loop::Task& resume : logins) std::move(resume)();
+    co_await actor_.Sleep(kRecordPausePerToken * parts_.store.token_expiries()->size());
+  } while (!waiting_logins_.empty());
+  co_return absl::OkStatus();
+}
+
+Task<> AuthService::PollRootPassword() {
+  absl::Status last_error;
+  while (true) {
+    const absl::Status error = co_await SyncRootPassword();
+    if (!error.ok() && error != last_error) {
+      spdlog::warn("--auth-root-password-file: {}", Message(error));
+    }
+    last_error = error;
+    co_await actor_.Sleep(kRootPasswordPollInterval);
+  }
+}
+
+// Reads --auth-root-password-file and updates the root password. Once authentication is enabled,
+// only the leader updates it, because the members' files differ during a password change. Fails
+// only if the file is unusable.
+Task<> AuthService::SyncRootPassword() {
+  const std::shared_ptr<const Users> state = parts_.store.users();
+  CO_ASSIGN_OR_RETURN(const auth::PasswordFile password,
+                      passwords_.ReadRootPassword(parts_.options.auth.root_password_file));
   const User* root = state->Find(kRoot);
   const std::string hash = root == nullptr ? "" : root->password_hash;
-  const char* const flaw = FlawOfNewPassword(password->text);
-  if (!state->enabled && flaw == nullptr) return SetRootPassword(*password, hash);
-  // A member that won't set the password skips the comparison if neither the stored hash nor the
-  // file has changed since the last one, because every mismatch costs a bcrypt hash.
-  const bool may_set = parts_.replica.leading() && flaw == nullptr;
-  if (!may_set && last_compared_ == hash + password->text) {
-    return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
-  }
-  const auto compared = [=, this](const absl::StatusOr<std::string>& verified) {
-    const bool differs = absl::IsUnauthenticated(verified.status());
-    // A flawed password may enable authentication if root already has it.
-    if (verified.ok() && !state->enabled) return SetRootPassword(*password, hash);
-    if (differs && parts_.replica.leading() && flaw == nullptr) {
-      return SetRootPassword(*password, hash);
+  const char* const flaw = FlawOfNewPassword(password.text);
+  const auto may_replace = [&] { return parts_.replica.leading() && flaw == nullptr; };
+  if (state->enabled || flaw != nullptr) {
+    // A member that won't set the password skips the comparison if neither the stored hash nor the
+    // file has changed since the last one, because every mismatch costs a bcrypt hash.
+    if (!may_replace() && last_compared_ == hash + password.text) co_return absl::OkStatus();
+    bool differs = password.text != hash;
+    if (!password.is_hash) {
+      const HashOrError verified = co_await actor_.AwaitOnLoop<HashOrError>(
+          [&](auto done) { passwords_.Verify({}, kRoot, password.text, hash, std::move(done)); });
+      differs = absl::IsUnauthenticated(verified.status());
+      if (!differs && !verified.ok()) co_return absl::OkStatus();
     }
-    if (differs || verified.ok()) {
-      last_compared_ = hash + password->text;
+    // A flawed password may enable authentication if root already has it.
+    const bool sets = differs ? may_replace() : !state->enabled;
+    if (!sets) {
+      last_compared_ = hash + password.text;
       root_file_flaw_ = differs ? flaw : nullptr;
       root_file_differs_ = differs;
+      if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
+      co_return absl::OkStatus();
     }
-    if (differs) spdlog::warn("{}", Message(CheckRootPasswordFile()));
-    After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
-  };
-  if (password->is_hash) {
-    if (password->text == hash) return compared(hash);
-    return compared(absl::UnauthenticatedError("differs"));
   }
-  passwords_.Verify({}, kRoot, password->text, hash, OnLoop(handle_, compared));
+  const absl::Status set = co_await SetRootPassword(password, hash);
+  if (set.ok()) {
+    spdlog::info("authentication is enabled, with the root password from {}",
+                 parts_.options.auth.root_password_file);
+  }
+  co_return absl::OkStatus();
 }
 
 // Unauthenticated clients can see this error, so it must not include a hash of the password, which
@@ -418,24 +409,27 @@ absl::Status AuthService::CheckRootPasswordFile() const {
       "change if this member becomes the leader; use the same file on all members");
 }
 
-void AuthService::SetRootPassword(auth::PasswordFile password, std::string replaced_hash) {
-  const auto proposed = [this](const ProposalResult& result) {
-    if (result.error == ReplicaError::kNone && result.reply.status.ok()) {
-      spdlog::info("authentication is enabled, with the root password from {}",
-                   parts_.options.auth.root_password_file);
-    }
-    After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
-  };
-  const auto hashed = [=, this](const absl::StatusOr<std::string>& hash) {
-    if (!hash.ok()) return After(kRootPasswordPollInterval, &AuthService::SyncRootPassword);
-    kvd::internal::Password body;
-    body.set_hash(*hash);
-    body.set_replaced_hash(replaced_hash);
-    parts_.replica.Propose(EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString()),
-                           RequestTimeout(parts_.options), OnLoop(handle_, proposed));
-  };
-  if (password.is_hash) return hashed(password.text);
-  passwords_.Hash({}, std::move(password.text), OnLoop(handle_, hashed));
+Task<> AuthService::SetRootPassword(const auth::PasswordFile& password,
+                                    const std::string& replaced_hash) {
+  std::string hash = password.text;
+  if (!password.is_hash) {
+    CO_ASSIGN_OR_RETURN(hash, co_await actor_.AwaitOnLoop<HashOrError>([&](auto done) {
+      passwords_.Hash({}, password.text, std::move(done));
+    }));
+  }
+  kvd::internal::Password body;
+  body.set_hash(hash);
+  body.set_replaced_hash(replaced_hash);
+  std::string command = EncodeCommand(Kind::ROOT_PASSWORD, body.SerializeAsString());
+  co_return co_await Propose(std::move(command), RequestTimeout(parts_.options),
+                             Replica::Route::kAnyLeader);
+}
+
+Task<> AuthService::Propose(std::string command, absl::Duration timeout, Replica::Route route) {
+  const ProposalResult result = co_await actor_.AwaitOnLoop<ProposalResult>([&](auto done) {
+    parts_.replica.Propose(std::move(command), timeout, std::move(done), route);
+  });
+  co_return result.error == ReplicaError::kNone ? result.reply.status : ToStatus(result.error);
 }
 
 }  // namespace kv::api

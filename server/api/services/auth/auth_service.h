@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/api/auth/passwords.h"
@@ -35,7 +35,6 @@ class AuthService {
     std::function<std::string()> why_joins_bypass_auth;  // See AdminHandlers. May be empty.
   };
   explicit AuthService(const Parts& parts);
-  ~AuthService() { Stop(); }
 
   // Registers the methods and starts polling --auth-root-password-file and --auth-users-file.
   void Start(RpcService& rpcs);
@@ -52,13 +51,6 @@ class AuthService {
  private:
   // Every mutating method responds with just a header, so they can share one response type.
   using Changed = Done<Encoded<etcdserverpb::AuthEnableResponse>>;
-  using LoggedIn = Done<etcdserverpb::AuthenticateResponse>;
-
-  void AwaitCurrentUsers(const Call& call, etcdserverpb::AuthenticateRequest request,
-                         LoggedIn done);
-  void VerifyPassword(const Call& call, etcdserverpb::AuthenticateRequest request, bool has_quorum,
-                      LoggedIn done);
-  void IssueToken(const Principal& principal, bool has_quorum, LoggedIn done);
 
   template <kvd::internal::Kind kKind, typename Request>
   void ProposeUnchanged(const Call& call, Request request, Changed done);
@@ -71,20 +63,24 @@ class AuthService {
   template <typename Request, typename Response>
   void Describe(const Call& call, Request request, Done<Response> done);
 
-  void MaintainTokens();
-  void RecordTokens();
-  void SyncRootPassword();
-  void SetRootPassword(auth::PasswordFile password, std::string replaced_hash);
-  void After(absl::Duration delay, void (AuthService::*step)());
+  // The functions below run on the loop.
+  Task<etcdserverpb::AuthenticateResponse> LogIn(Call call,
+                                                 etcdserverpb::AuthenticateRequest request);
+  Task<> MaintainTokens();
+  void StartRecording();  // Starts RecordTokens, unless it is running.
+  Task<> RecordTokens();
+  Task<> PollRootPassword();
+  Task<> SyncRootPassword();
+  Task<> SetRootPassword(const auth::PasswordFile& password, const std::string& replaced_hash);
+  Task<> Propose(std::string command, absl::Duration timeout, Replica::Route route);
 
   const Parts parts_;
   Throttle throttle_;
 
-  // Only `loop_` uses these five fields.
-  bool maintaining_tokens_ = false;  // MaintainTokens is scheduled.
-  bool recording_ = false;  // RecordTokens is waiting for its command, or pausing after it.
-  std::vector<Loop::Task> waiting_logins_;  // Login responses waiting for RecordTokens.
-  absl::Status root_file_error_;            // SyncRootPassword's last read error, to log it once.
+  // Only the loop uses these four fields.
+  bool maintaining_tokens_ = false;         // MaintainTokens is running.
+  bool recording_ = false;                  // RecordTokens is running.
+  std::vector<Loop::Task> waiting_logins_;  // Resumes the logins that wait for RecordTokens.
   // The stored hash and the file's password at the last comparison, concatenated.
   std::string last_compared_;
 
@@ -92,11 +88,10 @@ class AuthService {
   // Why the file's password, which differs from the current one, cannot be set. Otherwise null.
   std::atomic<const char*> root_file_flaw_ = nullptr;
 
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  const std::unique_ptr<Loop> loop_;
   auth::PasswordHasher passwords_;
   UserReconciler user_reconciler_{
       {parts_, parts_.network, parts_.sources, passwords_, parts_.audit}};
+  Actor actor_{parts_.runtime, "auth"};
 };
 
 }  // namespace kv::api

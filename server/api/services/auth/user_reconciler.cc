@@ -85,16 +85,9 @@ void UserReconciler::Start() {
     const MutexLock lock(mutex_);
     ready_at_ = now + kUsersReadyTimeout;
   }
-  loop_ = parts_.runtime.NewSequence("users");
-  handle_->Open(loop_.get());
-  loop_->Post([this] { Poll(); });
-  parts_.network->Handle(kUsersCheckCall,
-                         ServeOnLoop(handle_, std::bind_front(&UserReconciler::Serve, this)));
-}
-
-void UserReconciler::Stop() {
-  handle_->Close();
-  if (loop_ != nullptr) loop_->Stop();
+  actor_.Spawn(Poll());
+  parts_.network->Handle(
+      kUsersCheckCall, ServeOnLoop(actor_.handle(), std::bind_front(&UserReconciler::Serve, this)));
 }
 
 std::shared_ptr<const UserReconciler::File> UserReconciler::file() const {
@@ -150,8 +143,16 @@ std::vector<std::string> UserReconciler::Warnings() const {
   return warnings;
 }
 
-void UserReconciler::Poll() {
-  loop_->PostAfter(kUsersFilePollInterval, [this] { Poll(); });
+Task<> UserReconciler::Poll() {
+  while (true) {
+    CheckFile();
+    co_await actor_.Sleep(kUsersFilePollInterval);
+  }
+}
+
+// Reads the file, and starts Reconcile if necessary. Polling continues while that runs, so that
+// Serve and the warnings use the current file.
+void UserReconciler::CheckFile() {
   // Read the replicated users before the file. This member's file counts toward the quorum that
   // approves a change, and a file that is older than the state could revert a newer change.
   const std::shared_ptr<const Users> state = parts_.store.users();
@@ -236,8 +237,8 @@ Task<bool> UserReconciler::QuorumHas(const std::string& digest) {
   PeerRequests requests = RequestsToOthers(members, IdentityOf(parts_.replica), request);
   std::erase_if(requests, [&members](const auto& each) { return !members.IsVoter(each.first); });
   const PeerAnswers answers = co_await Await<PeerAnswers>([&](auto done) {
-    PollPeers(parts_.network, handle_, kUsersCheckCall, requests, parts_.options.election_timeout,
-              std::move(done));
+    PollPeers(parts_.network, actor_.handle(), kUsersCheckCall, requests,
+              parts_.options.election_timeout, std::move(done));
   });
   std::set<MemberId> same;
   same.insert(parts_.replica.id());
@@ -268,16 +269,15 @@ Task<std::string> UserReconciler::HashFor(const std::string& user, const std::st
   }
   absl::StatusOr<std::string> hash = absl::UnauthenticatedError("no stored hash");
   if (!stored.empty()) {
-    const auto verified = co_await Await<absl::StatusOr<std::string>>([&](auto done) {
-      parts_.passwords.Verify({}, user, password, stored, OnLoop(handle_, std::move(done)));
-    });
+    const auto verified = co_await actor_.AwaitOnLoop<absl::StatusOr<std::string>>(
+        [&](auto done) { parts_.passwords.Verify({}, user, password, stored, std::move(done)); });
     hash = verified;
   }
   if (absl::IsUnauthenticated(hash.status()) && FlawOfNewPassword(password) != nullptr) {
     hash = std::string();
   } else if (absl::IsUnauthenticated(hash.status())) {
-    const auto computed = co_await Await<absl::StatusOr<std::string>>(
-        [&](auto done) { parts_.passwords.Hash({}, password, OnLoop(handle_, std::move(done))); });
+    const auto computed = co_await actor_.AwaitOnLoop<absl::StatusOr<std::string>>(
+        [&](auto done) { parts_.passwords.Hash({}, password, std::move(done)); });
     hash = computed;
   }
   if (hash.ok()) cached = {password, stored, *hash};
@@ -292,10 +292,10 @@ Task<> UserReconciler::Propose(const Users& state, const UserDeclaration& change
     co_return FailedPrecondition(
         "users and roles would exceed the limit of {} bytes; delete some first", kUsersBytesMax);
   }
-  const ProposalResult result = co_await Await<ProposalResult>([&](auto done) {
+  const ProposalResult result = co_await actor_.AwaitOnLoop<ProposalResult>([&](auto done) {
     parts_.replica.Propose(EncodeCommand(kvd::internal::DECLARE_USERS, changes.SerializeAsString(),
                                          kDeclaredUsersVersion),
-                           RequestTimeout(parts_.options), OnLoop(handle_, std::move(done)),
+                           RequestTimeout(parts_.options), std::move(done),
                            Replica::Route::kThisLeader);
   });
   const absl::Status status =

@@ -13,8 +13,7 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "base/runtime/loop_handle.h"
-#include "base/runtime/task.h"
+#include "base/runtime/actor.h"
 #include "server/api/auth/passwords.h"
 #include "server/api/auth/users_file.h"
 #include "server/api/services/common/context.h"
@@ -30,10 +29,9 @@ class UserReconciler {
     AuditLog& audit;
   };
   explicit UserReconciler(const Parts& parts) : parts_(parts) {}
-  ~UserReconciler() { Stop(); }
 
   void Start();  // Does nothing without --auth-users-file.
-  void Stop();
+  void Stop() { actor_.Stop(); }
 
   // Rejects a client's change to a user or role that --auth-users-file manages. Allows any change
   // if this member has no valid file.
@@ -50,8 +48,9 @@ class UserReconciler {
   using File = absl::StatusOr<auth::UsersFile>;
   std::shared_ptr<const File> file() const;
 
-  // These functions run on `loop_`. So do the coroutines, because each callback is posted there.
-  void Poll();
+  // These functions run on the loop.
+  Task<> Poll();
+  void CheckFile();
   void Serve(const std::string& request, absl::Duration, PeerCompletion caller) const;
   Task<> Reconcile(std::shared_ptr<const Users> state, std::shared_ptr<const File> file);
   Task<bool> QuorumHas(const std::string& digest);
@@ -61,7 +60,7 @@ class UserReconciler {
 
   const Parts parts_;
 
-  // Only `loop_` uses these four fields.
+  // Only the loop uses these four fields.
   bool reconciling_ = false;
   absl::Status file_error_, reconcile_error_, pattern_warning_;  // Kept to log each only once.
   std::map<std::string, Verified> verified_;  // Caches HashFor by user, to avoid rerunning bcrypt.
@@ -73,8 +72,7 @@ class UserReconciler {
   bool password_refused_ ABSL_GUARDED_BY(mutex_) = false;       // By the last Reconcile.
   absl::Duration ready_at_ ABSL_GUARDED_BY(mutex_);             // When CheckReady starts to pass.
 
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  std::unique_ptr<Loop> loop_;  // Null without --auth-users-file.
+  Actor actor_{parts_.runtime, "users"};
 };
 
 }  // namespace kv::api

@@ -100,22 +100,21 @@ void Monitor::Start(MonitoredServices services) {
   if (const auto restore = RestoreRecord::Read(parts_.store->Latest(), cluster_id)) {
     events_.RecordRestore(*restore);
   }
-  handle_->Open(loop_.get());
-  loop_->Post([this] { RecordLoad(); });
+  started_ = true;
+  actor_.Spawn(RecordLoad());
   if (parts_.network != nullptr) {
-    parts_.network->Handle(kEventsCall,
-                           ServeOnLoop(handle_, std::bind_front(&Monitor::ServeEvents, this)));
+    parts_.network->Handle(
+        kEventsCall, ServeOnLoop(actor_.handle(), std::bind_front(&Monitor::ServeEvents, this)));
     parts_.network->Handle(kReportCall,
-                           ServeOnLoop(handle_, std::bind_front(&Monitor::Serve, this)));
+                           ServeOnLoop(actor_.handle(), std::bind_front(&Monitor::Serve, this)));
   }
   // The first poll sends this member's START event to the others. Do it after registering the
   // handlers, so that if two members start together, at least one reaches the other.
-  loop_->Post([this] { PollEvents(); });
+  actor_.Spawn(PollEvents());
 }
 
 void Monitor::Stop() {
-  handle_->Close();
-  loop_->Stop();
+  actor_.Stop();
   reader_->Stop();
   status_.callers.clear();
   activity_.callers.clear();
@@ -139,7 +138,9 @@ void Monitor::ClusterActivity(Done<std::string> done) {
 }
 
 void Monitor::Ask(Query* query, Encoding encoding, Done<std::string> done) {
-  handle_->Post(
+  // The client port opens just before Start.
+  if (!started_) return std::move(done)(ToStatus(Error::kStopped));
+  actor_.Post(
       [=, this, caller = PeerCompletion(std::move(done), ToStatus(Error::kStopped))]() mutable {
         const absl::Duration age = parts_.runtime->Uptime() - query->answered_at;
         if (query->callers.size() >= kCallersMax) {
@@ -147,35 +148,29 @@ void Monitor::Ask(Query* query, Encoding encoding, Done<std::string> done) {
           return caller.Answer(query->answer(encoding));
         }
         query->callers.emplace_back(encoding, std::move(caller));
-        if (query->callers.size() > 1) return;  // The first caller has already scheduled a survey.
-        loop_->PostAfter(kMinSurveyInterval - std::min(age, kMinSurveyInterval),
-                         [this, query] { BeginSurvey(*query); });
+        if (query->callers.size() == 1) actor_.Spawn(Survey(*query));  // Later callers share it.
       });
 }
 
-// Builds this member's own report, then continues in AskOthers to collect the other members'.
-void Monitor::BeginSurvey(Query& query) {
-  const auto ask_others = OnLoop(handle_, std::bind_front(&Monitor::AskOthers, this, &query));
-  ReportTo(PeerCompletion(ask_others, NotServed()), query.activity);
-}
+Task<> Monitor::Survey(Query& query) {
+  const absl::Duration age = parts_.runtime->Uptime() - query.answered_at;
+  co_await actor_.Sleep(kMinSurveyInterval - std::min(age, kMinSurveyInterval));
+  const auto own_report = co_await actor_.AwaitOnLoop<absl::StatusOr<std::string>>(
+      [&](auto done) { ReportTo(PeerCompletion(std::move(done), NotServed()), query.activity); });
 
-void Monitor::AskOthers(Query* query, const absl::StatusOr<std::string>& own_report) {
+  // The answer describes these members, even if the membership changes during the survey.
   const raft::Members members = parts_.replica->Status().core.members;
   ReportRequest request;
-  request.set_activity(query->activity);
+  request.set_activity(query.activity);
   PeerRequests requests;
   if (parts_.network != nullptr) {
     requests = RequestsToOthers(members, IdsOf(*parts_.replica), request);
   }
-  PollPeers(parts_.network, handle_, kReportCall, requests, kReportTimeout,
-            [this, query, members, own_report](PeerAnswers answers) {
-              answers.emplace(parts_.replica->id(), own_report);
-              EndSurvey(*query, members, answers);
-            });
-}
-
-void Monitor::EndSurvey(const Query& query, const raft::Members& members,
-                        const PeerAnswers& answers) {
+  PeerAnswers answers = co_await Await<PeerAnswers>([&](auto done) {
+    PollPeers(parts_.network, actor_.handle(), kReportCall, requests, kReportTimeout,
+              std::move(done));
+  });
+  answers.emplace(parts_.replica->id(), own_report);
   std::vector<Report> reports;
   for (const MemberId id : members.All()) {
     Report& report = reports.emplace_back(ReportOf(answers, id));
@@ -184,34 +179,48 @@ void Monitor::EndSurvey(const Query& query, const raft::Members& members,
   }
   std::ranges::sort(reports, {}, [](const Report& report) { return report.status().name(); });
   if (query.activity) {
-    activity_.protobuf = FindHeavyHitters(reports).SerializeAsString();
-    return AnswerCallers(activity_);
+    query.protobuf = FindHeavyHitters(reports).SerializeAsString();
+    AnswerCallers(query);
+    co_return absl::OkStatus();
   }
+
   kvd::v1::ClusterStatusResponse cluster;
   cluster.set_cluster_id(parts_.replica->cluster_id());
   cluster.set_member_id(parts_.replica->id());
   for (Report& report : reports) cluster.add_members()->Swap(report.mutable_status());
-  if (!IsLowOnSpace(cluster)) return DiagnoseAndAnswer(members, std::move(cluster));
-  MeasureHistoryShare([this, members, cluster] { DiagnoseAndAnswer(members, cluster); });
+  if (IsLowOnSpace(cluster)) {
+    co_await Await<bool>(
+        [&](auto done) { MeasureHistoryShare(std::bind_front(std::move(done), true)); });
+  }
+  // During an upgrade, confirm the cluster version with a linearizable read. Otherwise a lagging
+  // member could report that a rollback is possible after the version has been raised.
+  bool confirmed = false;
+  if (DiagnoseUpgrade(cluster, parts_.store->cluster_version(), confirmed).in_progress()) {
+    const ReadResult read = co_await actor_.AwaitOnLoop<ReadResult>(
+        [&](auto done) { parts_.replica->Read(kReportTimeout, std::move(done)); });
+    confirmed = read.error == ReplicaError::kNone;
+  }
+  AnswerStatus(members, std::move(cluster), confirmed);
+  co_return absl::OkStatus();
 }
 
 // Measures the fraction of the data that old revisions take up. It scans all keys, because sampling
 // could miss large live values and so overstate how much a compaction would free.
-void Monitor::MeasureHistoryShare(std::function<void()> then) {
+void Monitor::MeasureHistoryShare(Loop::Task then) {
   const View view = parts_.store->Latest();
   const uint64_t data = parts_.store->data_bytes();
   const absl::Duration began = parts_.runtime->Uptime();
   const bool is_up_to_date =
       view.revision() == history_share_.revision && data == share_data_bytes_;
-  if (is_up_to_date || began < next_measurement_) return then();
+  if (is_up_to_date || began < next_measurement_) return std::move(then)();
   next_measurement_ = absl::InfiniteDuration();  // Blocks other measurements until this one ends.
   // Call `then` only once: when the scan ends or the timeout expires, whichever comes first.
-  const auto once = [waiting = std::make_shared<std::function<void()>>(std::move(then))] {
+  const auto once = [waiting = std::make_shared<Loop::Task>(std::move(then))] {
     if (*waiting) std::exchange(*waiting, nullptr)();
   };
-  loop_->PostAfter(kHistoryShareTimeout, once);
-  auto measured =
-      OnLoop(handle_, [=, this, revision = view.revision()](const absl::StatusOr<uint64_t>& live) {
+  actor_.loop().PostAfter(kHistoryShareTimeout, once);
+  auto measured = OnLoop(
+      actor_.handle(), [=, this, revision = view.revision()](const absl::StatusOr<uint64_t>& live) {
         const absl::Duration now = parts_.runtime->Uptime();
         next_measurement_ = now + kSharePauseFactor * (now - began);
         if (live.ok()) {
@@ -223,23 +232,9 @@ void Monitor::MeasureHistoryShare(std::function<void()> then) {
       });
   reader_->Post([this, view, measured]() mutable {
     // With() returns false once Stop has closed the handle, which cancels the scan.
-    const auto running = [this] { return handle_->With([](Loop&) {}); };
+    const auto running = [this] { return actor_.handle()->With([](Loop&) {}); };
     measured(view.WithCancel(running).LiveBytes(parts_.store->mvcc()->lease_count()));
   });
-}
-
-void Monitor::DiagnoseAndAnswer(const raft::Members& members,
-                                kvd::v1::ClusterStatusResponse cluster) {
-  if (!DiagnoseUpgrade(cluster, parts_.store->cluster_version(), /*confirmed=*/false)
-           .in_progress()) {
-    return AnswerStatus(members, std::move(cluster), /*confirmed=*/false);
-  }
-  // An upgrade is in progress, so confirm the cluster version with a linearizable read. Otherwise a
-  // lagging member could report that a rollback is possible after the version has been raised.
-  auto answer = [this, members, cluster = std::move(cluster)](const ReadResult& read) mutable {
-    AnswerStatus(members, std::move(cluster), /*confirmed=*/read.error == ReplicaError::kNone);
-  };
-  parts_.replica->Read(kReportTimeout, OnLoop(handle_, std::move(answer)));
 }
 
 void Monitor::AnswerStatus(const raft::Members& members, kvd::v1::ClusterStatusResponse facts,
@@ -305,7 +300,7 @@ void Monitor::ReportTo(PeerCompletion caller, bool activity) {
     }
     caller.Answer(report.SerializeAsString());
   };
-  services_.hub->FindLagging(kLaggingWatchersMax, OnLoop(handle_, std::move(complete)));
+  services_.hub->FindLagging(kLaggingWatchersMax, OnLoop(actor_.handle(), std::move(complete)));
 }
 
 MemberStatus Monitor::OwnStatus() const {
@@ -361,20 +356,24 @@ MemberStatus Monitor::OwnStatus() const {
   return status;
 }
 
-void Monitor::RecordLoad() {
+Task<> Monitor::RecordLoad() {
   // Wake up a little late, because `now` comes from a coarse clock that lags by a few milliseconds.
   constexpr absl::Duration kClockMargin = absl::Milliseconds(20);
-  const absl::Time now = parts_.now();
-  load_recorder_.Add(
-      {parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
-  const absl::Duration until_next_sample =
-      LoadRecorder::kInterval - (now - absl::UnixEpoch()) % LoadRecorder::kInterval;
-  loop_->PostAfter(until_next_sample + kClockMargin, [this] { RecordLoad(); });
+  while (true) {
+    const absl::Time now = parts_.now();
+    load_recorder_.Add(
+        {parts_.runtime->Uptime(), now, parts_.metrics->Totals(), services_.hub->counts()});
+    const absl::Duration until_next_sample =
+        LoadRecorder::kInterval - (now - absl::UnixEpoch()) % LoadRecorder::kInterval;
+    co_await actor_.Sleep(until_next_sample + kClockMargin);
+  }
 }
 
-void Monitor::PollEvents() {
-  if (FindEvents()) ShareEvents();
-  loop_->PostAfter(kEventsInterval, [this] { PollEvents(); });
+Task<> Monitor::PollEvents() {
+  while (true) {
+    if (FindEvents()) ShareEvents();
+    co_await actor_.Sleep(kEventsInterval);
+  }
 }
 
 bool Monitor::FindEvents() {
@@ -401,7 +400,8 @@ void Monitor::ShareEvents(const std::shared_ptr<void>& pending) {
   *own.mutable_events() = events_.List();
   for (const auto& [id, request] : RequestsToOthers(members, IdsOf(*parts_.replica), own)) {
     for (const std::string& url : request.urls) {
-      parts_.network->Call(url, kEventsCall, request.body, kReportTimeout, OnLoop(handle_, merge));
+      parts_.network->Call(url, kEventsCall, request.body, kReportTimeout,
+                           OnLoop(actor_.handle(), merge));
     }
   }
 }

@@ -8,13 +8,14 @@
 // once, on any thread.
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <future>
 #include <memory>
 #include <string>
 #include <vector>
 
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "server/api/admin/cluster_monitor.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/rpc/call.h"
@@ -71,13 +72,10 @@ class Monitor final : public ClusterMonitor {
   void Ask(Query* query, Encoding encoding, Done<std::string> done);
 
   // The functions below run on the loop.
-  void BeginSurvey(Query& query);
-  void AskOthers(Query* query, const absl::StatusOr<std::string>& own_report);
-  void EndSurvey(const Query& query, const raft::Members& members, const PeerAnswers& answers);
+  Task<> Survey(Query& query);  // Collects a report from every member, and answers the callers.
   // Measures how much of the data is MVCC history, and stores that in `history_share_`. Calls
   // `then` when done, or after kHistoryShareTimeout at the latest.
-  void MeasureHistoryShare(std::function<void()> then);
-  void DiagnoseAndAnswer(const raft::Members& members, kvd::v1::ClusterStatusResponse cluster);
+  void MeasureHistoryShare(Loop::Task then);
   void AnswerStatus(const raft::Members& members, kvd::v1::ClusterStatusResponse facts,
                     bool confirmed);
   void AnswerCallers(Query& query) const;
@@ -85,8 +83,8 @@ class Monitor final : public ClusterMonitor {
   // Answers `caller` with this member's own report.
   void ReportTo(PeerCompletion caller, bool activity);
   kvd::v1::MemberStatus OwnStatus() const;
-  void RecordLoad();
-  void PollEvents();
+  Task<> RecordLoad();
+  Task<> PollEvents();
   bool FindEvents();  // Returns whether there is a new event.
   // Exchanges events with all other members. Keeps a reference to `pending` until all RPCs have
   // ended, so the caller can wait for its destruction.
@@ -95,6 +93,7 @@ class Monitor final : public ClusterMonitor {
 
   const Parts parts_;
   MonitoredServices services_;  // Start sets it.
+  std::atomic<bool> started_ = false;
   EventLog events_{parts_.replica->id()};
   LoadRecorder load_recorder_;
   HistoryShare history_share_;
@@ -102,8 +101,7 @@ class Monitor final : public ClusterMonitor {
   absl::Duration next_measurement_;  // The earliest uptime to measure `history_share_` again.
   Query status_;
   Query activity_{.activity = true};
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  const std::unique_ptr<Loop> loop_ = parts_.runtime->NewSequence("monitor");
+  Actor actor_{*parts_.runtime, "monitor"};
   const std::unique_ptr<Executor> reader_ = parts_.runtime->NewWorkQueue("monitor-read", 1);
 };
 

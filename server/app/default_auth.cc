@@ -20,21 +20,9 @@ constexpr absl::Duration kMarkerRepairInterval = absl::Seconds(10);
 }  // namespace
 
 DefaultAuth::DefaultAuth(Runtime* runtime, const std::string& data_dir)
-    : path_(data_dir + "/default-auth"), loop_(runtime->NewSequence("default-auth")) {
-  handle_->Open(loop_.get());
-}
+    : path_(data_dir + "/default-auth"), actor_(*runtime, "default-auth") {}
 
-void DefaultAuth::Stop() {
-  handle_->Close();
-  loop_->Stop();
-}
-
-void DefaultAuth::Decide(Parts parts) {
-  handle_->Post([this, parts = std::move(parts)]() mutable {
-    parts_ = std::move(parts);
-    ReadFileOrMarker();
-  });
-}
+void DefaultAuth::Decide(Parts parts) { actor_.Spawn(Run(std::move(parts))); }
 
 absl::Status DefaultAuth::Forget() const { return RemoveFile(WatchedDisk(), path_); }
 
@@ -47,82 +35,28 @@ std::string DefaultAuth::TextOf(bool applies) const {
   return fmt::format("{:x} {}", parts_.replica->cluster_id(), applies ? "on" : "off");
 }
 
-// A file that is missing, corrupt or about another cluster only costs a read of the marker.
-void DefaultAuth::ReadFileOrMarker() {
-  saved_ = tls::ReadKeyFile(path_).value_or(tls::File()).content;
-  if (saved_ == TextOf(false)) return Finish(false);
-  if (saved_ != TextOf(true)) return ReadMarker();
-  // The member may have crashed before authentication was enabled, or before that reached its disk.
-  if (!parts_.store->users()->enabled) return CheckData();
-  Finish(true);
-}
+Task<> DefaultAuth::Run(Parts parts) {
+  parts_ = std::move(parts);
+  // A file that is missing, corrupt or about another cluster only costs a read of the marker.
+  const std::string saved = tls::ReadKeyFile(path_).value_or(tls::File()).content;
+  const bool saved_on = saved == TextOf(true);
+  bool applies = saved_on;
+  if (!saved_on && saved != TextOf(false)) {
+    CO_ASSIGN_OR_RETURN(applies, co_await ReadMarker());
+  }
+  // Even with a saved decision, the member may have crashed before authentication was enabled, or
+  // before that reached its disk.
+  if (applies && !(saved_on && parts_.store->users()->enabled)) {
+    CO_ASSIGN_OR_RETURN(applies, co_await CheckData());
+  }
 
-void DefaultAuth::ReadMarker() {
-  const auto read = [this](const absl::StatusOr<bool>& marked) {
-    if (marked.ok()) return *marked ? CheckData() : Finish(false);
-    Retry(&DefaultAuth::ReadMarker,
-          fmt::format("the bootstrap marker, which says whether clients must authenticate: {}",
-                      Message(marked.status())));
-  };
-  parts_.marker->HasDefaultAuth(parts_.replica->cluster_id(), OnLoop(handle_, read));
-}
-
-// Catches up with the leader first, because to a member that has just joined, any cluster looks
-// empty.
-void DefaultAuth::CheckData() {
-  const auto caught_up = [this](const ReadResult& result) {
-    if (result.error == ReplicaError::kStopped) return;
-    if (result.error != ReplicaError::kNone) {
-      return Retry(&DefaultAuth::CheckData, "a leader, to learn whether clients must authenticate");
-    }
-    // Count the keys first. Otherwise another member could enable authentication and accept a write
-    // in between, and the cluster would seem to have data but no authentication.
-    const bool empty = parts_.store->applied_state().keys == 0;
-    const std::shared_ptr<const Users> users = parts_.store->users();
-    if (users->enabled || (empty && users->disabled_revision == 0)) return Finish(true);
-    ClearMarker();
-  };
-  parts_.replica->Read(kDecisionReadTimeout, OnLoop(handle_, caught_up));
-}
-
-// Records that the cluster is open before any client can rely on that, so that neither a new member
-// nor a later cluster turns authentication on.
-void DefaultAuth::ClearMarker() {
-  const auto written = [this](const absl::Status& status) {
-    if (status.ok()) return Finish(false);
-    Retry(&DefaultAuth::ClearMarker,
-          fmt::format("the bootstrap marker to record that authentication is off: {}",
-                      Message(status)));
-  };
-  parts_.marker->SetDefaultAuth(parts_.replica->cluster_id(), /*on=*/false,
-                                OnLoop(handle_, written));
-}
-
-// Puts the decision back for future members, because `helm uninstall` deletes the marker but keeps
-// the volumes.
-void DefaultAuth::RepairMarker() {
-  const auto written = [this](const absl::Status& status) {
-    if (!status.ok()) loop_->PostAfter(kMarkerRepairInterval, [this] { RepairMarker(); });
-  };
-  parts_.marker->SetDefaultAuth(parts_.replica->cluster_id(), /*on=*/true,
-                                OnLoop(handle_, written));
-}
-
-void DefaultAuth::Retry(void (DefaultAuth::*step)(), std::string reason) {
-  loop_->PostAfter(kDecisionRetryInterval, [this, step] { (this->*step)(); });
-  const MutexLock lock(mutex_);
-  if (reason != waits_) spdlog::info("waiting for {}", reason);
-  waits_ = std::move(reason);
-}
-
-void DefaultAuth::Finish(bool applies) {
-  if (saved_ != TextOf(applies)) {
-    if (const absl::Status saved = tls::WriteKeyFile({path_, TextOf(applies)}); !saved.ok()) {
-      spdlog::warn("the next restart will need the Kubernetes API server: {}", Message(saved));
+  if (saved != TextOf(applies)) {
+    if (const absl::Status written = tls::WriteKeyFile({path_, TextOf(applies)}); !written.ok()) {
+      spdlog::warn("the next restart will need the Kubernetes API server: {}", Message(written));
     }
   }
   if (applies) {
-    RepairMarker();
+    actor_.Spawn(RepairMarker());
   } else {
     spdlog::info(
         "this cluster is not new, so authentication stays {} and --auth-root-password-file is "
@@ -134,6 +68,71 @@ void DefaultAuth::Finish(bool applies) {
     waits_.clear();
   }
   parts_.decided(applies);
+  co_return absl::OkStatus();
+}
+
+// Returns whether the marker gives this cluster authentication by default.
+Task<bool> DefaultAuth::ReadMarker() {
+  while (true) {
+    const auto marked = co_await actor_.AwaitOnLoop<absl::StatusOr<bool>>([&](auto done) {
+      parts_.marker->HasDefaultAuth(parts_.replica->cluster_id(), std::move(done));
+    });
+    if (marked.ok()) co_return *marked;
+    ReportWait(fmt::format("the bootstrap marker, which says whether clients must authenticate: {}",
+                           Message(marked.status())));
+    co_await actor_.Sleep(kDecisionRetryInterval);
+  }
+}
+
+// Returns whether the cluster has authentication or is still empty, and clears the marker if not.
+// Fails only if the replica stops.
+Task<bool> DefaultAuth::CheckData() {
+  // Catch up with the leader first, because to a member that has just joined, any cluster looks
+  // empty.
+  while (true) {
+    const ReadResult read = co_await actor_.AwaitOnLoop<ReadResult>(
+        [&](auto done) { parts_.replica->Read(kDecisionReadTimeout, std::move(done)); });
+    if (read.error == ReplicaError::kNone) break;
+    if (read.error == ReplicaError::kStopped) co_return absl::CancelledError();
+    ReportWait("a leader, to learn whether clients must authenticate");
+    co_await actor_.Sleep(kDecisionRetryInterval);
+  }
+  // Count the keys first. Otherwise another member could enable authentication and accept a write
+  // in between, and the cluster would seem to have data but no authentication.
+  const bool empty = parts_.store->applied_state().keys == 0;
+  const std::shared_ptr<const Users> users = parts_.store->users();
+  if (users->enabled || (empty && users->disabled_revision == 0)) co_return true;
+  // Record that the cluster is open before any client can rely on that, so that neither a new
+  // member nor a later cluster turns authentication on.
+  while (true) {
+    const absl::Status cleared = co_await WriteMarker(/*on=*/false);
+    if (cleared.ok()) co_return false;
+    ReportWait(fmt::format("the bootstrap marker to record that authentication is off: {}",
+                           Message(cleared)));
+    co_await actor_.Sleep(kDecisionRetryInterval);
+  }
+}
+
+// Puts the decision back for future members, because `helm uninstall` deletes the marker but keeps
+// the volumes.
+Task<> DefaultAuth::RepairMarker() {
+  while (true) {
+    const absl::Status written = co_await WriteMarker(/*on=*/true);
+    if (written.ok()) co_return written;
+    co_await actor_.Sleep(kMarkerRepairInterval);
+  }
+}
+
+Task<> DefaultAuth::WriteMarker(bool on) {
+  co_return co_await actor_.AwaitOnLoop<absl::Status>([&](auto done) {
+    parts_.marker->SetDefaultAuth(parts_.replica->cluster_id(), on, std::move(done));
+  });
+}
+
+void DefaultAuth::ReportWait(std::string reason) {
+  const MutexLock lock(mutex_);
+  if (reason != waits_) spdlog::info("waiting for {}", reason);
+  waits_ = std::move(reason);
 }
 
 }  // namespace kv

@@ -11,12 +11,11 @@
 #pragma once
 
 #include <functional>
-#include <memory>
 #include <string>
 
 #include "absl/status/status.h"
 #include "base/mutex.h"
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "server/kv/kv_store.h"
 #include "server/member/kube/marker.h"
 #include "server/replica/replica.h"
@@ -34,36 +33,31 @@ class DefaultAuth {
   };
 
   DefaultAuth(Runtime* runtime, const std::string& data_dir);
-  ~DefaultAuth() { Stop(); }
 
   // Call it once the member has its cluster's data. Retries until it has a decision.
   void Decide(Parts parts);
   // Deletes the saved decision. Call it when running without the flag, because an operator can then
   // disable authentication, and after a crash the local state may not show that yet.
   absl::Status Forget() const;
-  void Stop();
+  void Stop() { actor_.Stop(); }
   // What the decision is waiting for, or an empty string. Thread-safe.
   std::string waits() const;
 
  private:
   std::string TextOf(bool applies) const;
-  void ReadFileOrMarker();
-  void ReadMarker();
-  void CheckData();
-  void ClearMarker();
-  void RepairMarker();
-  void Retry(void (DefaultAuth::*step)(), std::string reason);
-  void Finish(bool applies);
+  Task<> Run(Parts parts);
+  Task<bool> ReadMarker();
+  Task<bool> CheckData();
+  Task<> RepairMarker();
+  Task<> WriteMarker(bool on);
+  void ReportWait(std::string reason);
 
   const std::string path_;
-  // Only `loop_` uses these two fields.
-  Parts parts_;
-  std::string saved_;  // The content of the file at startup.
+  Parts parts_;  // Only the loop uses it.
 
   mutable Mutex mutex_;
   std::string waits_ ABSL_GUARDED_BY(mutex_);
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  const std::unique_ptr<Loop> loop_;
+  Actor actor_;
 };
 
 }  // namespace kv

@@ -58,14 +58,7 @@ PortSecurity::PortSecurity(Runtime* runtime, const Config& config, const Platfor
       client_(MakeCredentials(config, "client", config.client_tls, config.advertise_client_urls)),
       peer_(MakeCredentials(config, "peer", PeerSettings(config),
                             config.initial_advertise_peer_urls)),
-      loop_(runtime->NewSequence("tls-files")) {
-  handle_->Open(loop_.get());
-}
-
-void PortSecurity::Stop() {
-  handle_->Close();
-  loop_->Stop();
-}
+      actor_(*runtime, "tls-files") {}
 
 std::vector<tls::Credentials*> PortSecurity::Ports() const {
   std::vector<tls::Credentials*> ports = {client_.get(), peer_.get()};
@@ -109,9 +102,10 @@ absl::Status PortSecurity::OnDiskLocked(std::string disk_uuid) {
     return PermanentStartupError("clients must authenticate, but " + why);
   }
   for (const std::string& warning : warnings()) spdlog::warn("{}", warning);
-  if (platform_.ca_secret != nullptr) ca_.emplace(GeneratedCa::Parts{platform_, *client_, handle_});
-  if (platform_.peer_secret != nullptr) loop_->Post([this] { ReadSecret(); });
-  loop_->Post([this] { Tick(); });
+  if (platform_.ca_secret != nullptr)
+    ca_.emplace(GeneratedCa::Parts{platform_, *client_, actor_.handle()});
+  if (platform_.peer_secret != nullptr) actor_.Spawn(PollSecret());
+  actor_.Spawn(PollFiles());
   return absl::OkStatus();
 }
 
@@ -156,14 +150,22 @@ void PortSecurity::RequireTls() {
 
 void PortSecurity::OnMember(Network* network, Replica* replica, const KvStateMachine* machine) {
   if (!config_.HasPeerSecret()) return;
-  loop_->Post([this, network, replica, machine] {
+  actor_.Post([this, network, replica, machine] {
     enforcer_.emplace(TlsEnforcer::Parts{.network = network,
-                                         .loop = handle_,
+                                         .loop = actor_.handle(),
                                          .replica = replica,
                                          .machine = machine,
                                          .tls_required = [this] { return peer_->tls_required(); },
                                          .require_tls = [this] { RequireTls(); }});
   });
+}
+
+Task<> PortSecurity::PollFiles() {
+  while (true) {
+    Tick();
+    if (Ports().empty()) co_return absl::OkStatus();
+    co_await actor_.Sleep(kFilePollInterval);
+  }
 }
 
 void PortSecurity::Tick() {
@@ -178,7 +180,6 @@ void PortSecurity::Tick() {
     report_expiry_(port->options().port, context->certificates_expire() - absl::Now());
   }
   InspectPeerPort();
-  if (!Ports().empty()) loop_->PostAfter(kFilePollInterval, [this] { Tick(); });
   const MutexLock lock(mutex_);
   warnings_ = std::move(warnings);
 }
@@ -252,43 +253,64 @@ std::string PortSecurity::DescribeSharedCa() const {
          "members' common names, or use --peer-secret-file instead of peer certificates";
 }
 
-void PortSecurity::ReadSecret() {
-  platform_.peer_secret->Read(OnLoop(handle_, [this](const auto& read) { OnSecret(read); }));
-}
-
-void PortSecurity::OnSecret(const absl::StatusOr<kube::Secret::Content>& content) {
-  // ABORTED means that another member wrote the Secret first, so read its keys.
-  if (absl::IsAborted(content.status())) return ReadSecret();
-  if (!content.ok()) return ReadSecretLater(content.status());
-  kube::Secret::Content wanted = *content;
-  std::string& keys = wanted.data[kKeysEntry];
-  if (!keys.empty()) return ReadSecretLater(UseKeys(keys));
-  // The Secret is empty. Refill it from this member's copy, or else with a new key.
-  keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
-  if (!ParsePeerSecret(keys).ok()) {
-    if (awaits_keys_) {
-      return platform_.marker->Read(OnLoop(handle_, [this](const auto& read) { OnMarker(read); }));
+Task<> PortSecurity::PollSecret() {
+  while (true) {
+    const absl::Status synced = co_await SyncSecret();
+    const bool has_keys = peer_->context() != nullptr;
+    std::string failure;
+    if (!synced.ok()) {
+      failure = fmt::format("cannot use the Secret {}: {}; {}", platform_.peer_secret->name(),
+                            Message(synced),
+                            has_keys ? "using the keys saved on this member's volume"
+                                     : "waiting for the peer secret");
+      if (failure != secret_failure_) spdlog::warn("{}", failure);
     }
-    keys = NewSecretKey();
+    secret_failure_ = std::move(failure);
+    co_await actor_.Sleep(has_keys ? kSecretPollInterval : kFilePollInterval);
   }
-  platform_.peer_secret->Write(wanted,
-                               OnLoop(handle_, [this](const auto& written) { OnSecret(written); }));
 }
 
-// Decides when to generate a new key, after a process with an empty data directory found the Secret
-// empty. If the bootstrap marker shows an existing cluster, its members first get time to write
-// their keys back, because a new key would lock them out.
-void PortSecurity::OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker) {
-  if (!marker.ok()) return ReadSecretLater(marker.status());
-  const bool formed = marker->phase == cluster::BootstrapMarker::Phase::kFormed;
-  if (formed) ++empty_polls_;
+// Loads the Secret's keys. If it is empty, refills it from this member's copy, or else with a new
+// key.
+Task<> PortSecurity::SyncSecret() {
+  using Content = kube::Secret::Content;
+  std::optional<Content> refill;  // If set, the next request writes this instead of reading.
+  while (true) {
+    auto content = co_await actor_.AwaitOnLoop<absl::StatusOr<Content>>([&](auto done) {
+      if (refill) return platform_.peer_secret->Write(*refill, std::move(done));
+      platform_.peer_secret->Read(std::move(done));
+    });
+    refill.reset();
+    // ABORTED means that another member wrote the Secret first, so read its keys.
+    if (absl::IsAborted(content.status())) continue;
+    CO_RETURN_IF_ERROR(content.status());
+    std::string& keys = content->data[kKeysEntry];
+    if (!keys.empty()) co_return UseKeys(keys);
+    keys = tls::ReadKeyFile(Path(kSecretCopy)).value_or(tls::File()).content;
+    if (!ParsePeerSecret(keys).ok()) {
+      if (awaits_keys_) {
+        CO_ASSIGN_OR_RETURN(awaits_keys_, co_await MustAwaitKeys());
+        if (awaits_keys_) co_return absl::OkStatus();
+        continue;  // Another member may have refilled the Secret in the meantime.
+      }
+      keys = NewSecretKey();
+    }
+    refill = *std::move(content);
+  }
+}
+
+// Returns whether it is too early to generate a new key, after a process with an empty data
+// directory found the Secret empty. If the bootstrap marker shows an existing cluster, its members
+// first get time to write their keys back, because a new key would lock them out.
+Task<bool> PortSecurity::MustAwaitKeys() {
+  const auto marker = co_await actor_.AwaitOnLoop<absl::StatusOr<cluster::BootstrapMarker>>(
+      [&](auto done) { platform_.marker->Read(std::move(done)); });
+  CO_RETURN_IF_ERROR(marker.status());
+  if (marker->phase != cluster::BootstrapMarker::Phase::kFormed) co_return false;
   // Without keys, this process polls every kFilePollInterval. Wait until the other members, which
   // poll every kSecretPollInterval, have had two chances.
-  if (formed && empty_polls_ * kFilePollInterval <= 2 * kSecretPollInterval) {
-    return ReadSecretLater(absl::OkStatus());
-  }
-  awaits_keys_ = false;
-  ReadSecret();
+  ++empty_polls_;
+  co_return empty_polls_* kFilePollInterval <= 2 * kSecretPollInterval;
 }
 
 // Copies the Secret's keys to the data directory and loads them, unless they are already in use.
@@ -300,19 +322,6 @@ absl::Status PortSecurity::UseKeys(const std::string& keys) {
   }
   RETURN_IF_ERROR(tls::WriteKeyFile(copy));
   return peer_->Load();
-}
-
-void PortSecurity::ReadSecretLater(const absl::Status& result) {
-  const bool has_keys = peer_->context() != nullptr;
-  std::string failure;
-  if (!result.ok()) {
-    failure = fmt::format(
-        "cannot use the Secret {}: {}; {}", platform_.peer_secret->name(), Message(result),
-        has_keys ? "using the keys saved on this member's volume" : "waiting for the peer secret");
-    if (failure != secret_failure_) spdlog::warn("{}", failure);
-  }
-  secret_failure_ = std::move(failure);
-  loop_->PostAfter(has_keys ? kSecretPollInterval : kFilePollInterval, [this] { ReadSecret(); });
 }
 
 }  // namespace kv

@@ -15,7 +15,7 @@
 
 #include "absl/status/status.h"
 #include "base/mutex.h"
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "server/app/config/config.h"
 #include "server/app/generated_ca.h"
 #include "server/app/platform.h"
@@ -31,7 +31,6 @@ class PortSecurity {
 
   PortSecurity(Runtime* runtime, const Config& config, const Platform& platform,
                ReportExpiry report_expiry);
-  ~PortSecurity() { Stop(); }
 
   // Loads the configured certificate, key and secret files. Writes nothing to disk.
   absl::Status LoadFiles();
@@ -40,7 +39,7 @@ class PortSecurity {
   absl::Status OnDiskLocked(std::string disk_uuid);
   // Starts the TlsEnforcer if there is a peer secret. Call it once the process runs as a member.
   void OnMember(Network* network, Replica* replica, const KvStateMachine* machine);
-  void Stop();  // Afterwards, the arguments of OnMember are no longer used.
+  void Stop() { actor_.Stop(); }  // Afterwards, the arguments of OnMember are no longer used.
 
   // These return null if the port does not use TLS. They are thread-safe.
   const tls::Credentials* client() const { return client_.get(); }
@@ -59,17 +58,17 @@ class PortSecurity {
   absl::Status LoadTlsRequired(bool has_data);
   absl::Status WriteTlsRequired(bool required);
   void RequireTls();
+  Task<> PollFiles();
   void Tick();
   void InspectPeerPort();
   std::string DescribeOpenPeerPort() const;
   std::string DescribeSharedCa() const;
 
-  // The steps of one poll of the Kubernetes Secret.
-  void ReadSecret();
-  void OnSecret(const absl::StatusOr<kube::Secret::Content>& content);
-  void OnMarker(const absl::StatusOr<cluster::BootstrapMarker>& marker);
+  // These keep the peer port's keys in sync with the Kubernetes Secret.
+  Task<> PollSecret();
+  Task<> SyncSecret();
+  Task<bool> MustAwaitKeys();
   absl::Status UseKeys(const std::string& keys);
-  void ReadSecretLater(const absl::Status& result);
 
   const Config& config_;
   const Platform& platform_;
@@ -91,8 +90,7 @@ class PortSecurity {
   // The last results of DescribeOpenPeerPort and DescribeSharedCa.
   std::string open_peer_port_ ABSL_GUARDED_BY(mutex_);
   std::string shared_ca_ ABSL_GUARDED_BY(mutex_);
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  const std::unique_ptr<Loop> loop_;
+  Actor actor_;
 };
 
 }  // namespace kv

@@ -137,13 +137,7 @@ std::string EncodeSpans(std::span<const api::SampledRequest> requests, const Set
 
 SpanExporter::SpanExporter(Parts parts, Settings settings)
     : parts_(std::move(parts)), settings_(std::move(settings)) {
-  handle_->Open(loop_.get());
-  loop_->Post([this] { Tick(); });
-}
-
-SpanExporter::~SpanExporter() {
-  handle_->Close();
-  loop_->Stop();
+  actor_.Spawn(ExportPeriodically());
 }
 
 bool SpanExporter::Sample(const api::TraceParent& parent) {
@@ -163,7 +157,7 @@ void SpanExporter::Add(api::SampledRequest request) {
   if (queue_.size() == kQueueMax) return parts_.metrics->CountSpans(0, CountSpans({&request, 1}));
   queue_.push_back(std::move(request));
   if (queue_.size() != kEarlyExportSize) return;
-  loop_->Post([this] {
+  actor_.Post([this] {
     if (!failing_) Export(kEarlyExportSize);
   });
 }
@@ -171,17 +165,19 @@ void SpanExporter::Add(api::SampledRequest request) {
 void SpanExporter::Drain() {
   std::promise<void> drained;
   const std::future<void> done = drained.get_future();
-  loop_->Post([this, drained = std::move(drained)]() mutable {
+  actor_.Post([this, drained = std::move(drained)]() mutable {
     drained_ = std::move(drained);
     Export(/*requests_min=*/1);
   });
   done.wait_for(std::chrono::seconds(1));
 }
 
-void SpanExporter::Tick() {
-  if (connection_ != nullptr && parts_.runtime->Uptime() >= deadline_) connection_->Abort();
-  Export(/*requests_min=*/1);
-  loop_->PostAfter(kExportTickInterval, [this] { Tick(); });
+Task<> SpanExporter::ExportPeriodically() {
+  while (true) {
+    if (connection_ != nullptr && parts_.runtime->Uptime() >= deadline_) connection_->Abort();
+    Export(/*requests_min=*/1);
+    co_await actor_.Sleep(kExportTickInterval);
+  }
 }
 
 void SpanExporter::Export(size_t requests_min) {
@@ -195,14 +191,14 @@ void SpanExporter::Export(size_t requests_min) {
     return;
   }
   deadline_ = parts_.runtime->Uptime() + kTimeout;
-  parts_.transport->Dial(settings_.collector->Text(), kTimeout, *loop_,
+  parts_.transport->Dial(settings_.collector->Text(), kTimeout, actor_.loop(),
                          std::bind_front(&SpanExporter::OnDialed, this));
 }
 
 void SpanExporter::OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe) {
   if (!pipe.ok()) return Finish(CountSpans(batch_), Message(pipe.status()));
-  // This shared_ptr doesn't own `this`. That is safe because ~SpanExporter stops the loop on which
-  // the connection calls its handler.
+  // This shared_ptr doesn't own `this`. That is safe because the connection calls its handler on
+  // the actor's loop, which stops first.
   const std::shared_ptr<Handler> handler(static_cast<Handler*>(this), [](Handler*) {});
   connection_ = std::make_shared<Connection>(
       parts_.runtime, *std::move(pipe), kExport, Connection::Limits{.message_bytes = 64 << 10},
@@ -210,7 +206,7 @@ void SpanExporter::OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe) {
   connection_->Send(EncodeSpans(batch_, settings_, parts_.runtime->Random()));
   // Close only the sending side, then wait for the response.
   connection_->Close(absl::OkStatus());
-  connection_->ReadOn(handle_);
+  connection_->ReadOn(actor_.handle());
 }
 
 void SpanExporter::OnEnd(const absl::Status& why) {

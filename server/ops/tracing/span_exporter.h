@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/log_limit.h"
+#include "base/runtime/actor.h"
 #include "server/api/admin/metrics.h"
 #include "server/api/rpc/span_sink.h"
 #include "server/ops/tracing/settings.h"
@@ -31,7 +32,6 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
     std::function<absl::Time()> now;  // The wall clock, with microsecond resolution or better.
   };
   SpanExporter(Parts parts, Settings settings);  // `settings.collector` must be set.
-  ~SpanExporter() override;
 
   bool Sample(const api::TraceParent& parent) override;
   void Add(api::SampledRequest request) override;
@@ -39,7 +39,7 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
   void Drain();
 
  private:
-  void Tick();
+  Task<> ExportPeriodically();
   // Starts an export, unless one is running or fewer than `requests_min` requests are queued.
   void Export(size_t requests_min);
   void OnDialed(absl::StatusOr<std::unique_ptr<Pipe>> pipe);
@@ -58,12 +58,11 @@ class SpanExporter final : public api::SpanSink, private Connection::Handler {
   absl::Duration deadline_;
   std::shared_ptr<Connection> connection_;
   std::optional<std::string> response_;
-  bool failing_ = false;  // The last export has failed, so the next one waits for Tick.
+  bool failing_ = false;  // The last export has failed, so the next one waits for a tick.
   LogLimit warnings_ = {.interval = absl::Minutes(1)};
   std::optional<std::promise<void>> drained_;  // Set while Drain waits.
 
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
-  const std::unique_ptr<Loop> loop_ = parts_.runtime->NewLoop("traces");
+  Actor actor_{parts_.runtime->NewLoop("traces")};
 };
 
 }  // namespace kv::tracing

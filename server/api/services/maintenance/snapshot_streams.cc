@@ -86,11 +86,7 @@ class SnapshotStreams::Stream : public std::enable_shared_from_this<Stream> {
 SnapshotStreams::SnapshotStreams(Runtime* runtime, Open open)
     : open_(std::move(open)),
       loop_(runtime->NewSequence("backup")),
-      copier_(runtime->NewSequence("backup-copy")) {
-  to_copier_->Open(copier_.get());
-}
-
-SnapshotStreams::~SnapshotStreams() { to_copier_->Close(); }
+      copier_(*runtime, "backup-copy") {}
 
 void SnapshotStreams::Send(const Call& call, Writer<SnapshotResponse>* writer, Check check) {
   auto begin = [this, stream = std::make_shared<Stream>(loop_.get(), writer, slots_),
@@ -98,12 +94,12 @@ void SnapshotStreams::Send(const Call& call, Writer<SnapshotResponse>* writer, C
     stream->Begin(std::move(slot), open_, check);
   };
   // With this cost, the throttle admits kStreamsMax calls at a time.
-  slots_->Acquire(call, Throttle::kCostMax / kStreamsMax, OnLoop(to_copier_, std::move(begin)));
+  slots_->Acquire(call, Throttle::kCostMax / kStreamsMax,
+                  OnLoop(copier_.handle(), std::move(begin)));
 }
 
 void SnapshotStreams::Stop() {
-  to_copier_->Close();
-  copier_->Stop();
+  copier_.Stop();
   loop_->Stop();
 }
 

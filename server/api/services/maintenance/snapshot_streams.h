@@ -11,7 +11,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "base/runtime/runtime.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/limits/throttle.h"
@@ -31,7 +31,6 @@ class SnapshotStreams {
   // implementation calls the Check periodically, and aborts with its error.
   using Open = std::function<absl::StatusOr<std::unique_ptr<SnapshotFileSource>>(const Check&)>;
   SnapshotStreams(Runtime* runtime, Open open);
-  ~SnapshotStreams();
 
   // Streams a snapshot to `writer`. `check` is passed to Open, and runs once more before sending.
   void Send(const Call& call, Writer<etcdserverpb::SnapshotResponse>* writer, Check check);
@@ -42,11 +41,10 @@ class SnapshotStreams {
   class Stream;
 
   const Open open_;
-  // These two are shared with the streams, which may outlive this object.
+  // Shared with the streams, which may outlive this object.
   const std::shared_ptr<Throttle> slots_ = std::make_shared<Throttle>();
-  const std::shared_ptr<LoopHandle> to_copier_ = std::make_shared<LoopHandle>();
   const std::unique_ptr<Loop> loop_;
-  const std::unique_ptr<Loop> copier_;
+  Actor copier_;
 };
 
 }  // namespace kv::api

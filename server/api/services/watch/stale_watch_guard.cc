@@ -19,26 +19,18 @@ StaleWatchGuard::StaleWatchGuard(Runtime& runtime, Replica& replica, WaitingCall
       replica_(replica),
       waiting_(waiting),
       lag_max_(lag_max),
-      loop_(runtime.NewSequence("stale-watches")) {}
+      actor_(runtime, "stale-watches") {}
 
-void StaleWatchGuard::Start() {
-  handle_->Open(loop_.get());
-  loop_->PostAfter(kStaleCheckInterval, [this] { Check(); });
-}
-
-void StaleWatchGuard::Stop() {
-  handle_->Close();
-  loop_->Stop();
-}
-
-void StaleWatchGuard::Check() {
-  loop_->PostAfter(kStaleCheckInterval, [this] { Check(); });
-  if (!IsSlowerThanAnotherVoter()) return;
-  replica_.Read(lag_max_, OnLoop(handle_, [this](const ReadResult& read) {
-                  // kUnknown means that the read timed out although there is a leader.
-                  if (read.error == ReplicaError::kUnknown && IsSlowerThanAnotherVoter())
-                    EndCalls();
-                }));
+Task<> StaleWatchGuard::Guard() {
+  const auto decide = [this](const ReadResult& read) {
+    // kUnknown means that the read timed out although there is a leader.
+    if (read.error == ReplicaError::kUnknown && IsSlowerThanAnotherVoter()) EndCalls();
+  };
+  while (true) {
+    co_await actor_.Sleep(kStaleCheckInterval);
+    // Don't await the read, which may take longer than the interval.
+    if (IsSlowerThanAnotherVoter()) replica_.Read(lag_max_, OnLoop(actor_.handle(), decide));
+  }
 }
 
 // One healthy voter is enough to serve watches, whereas /readyz asks for a healthy quorum.

@@ -8,11 +8,9 @@
 // by the next check, which limits a client that knows no other member to one attempt per second.
 #pragma once
 
-#include <memory>
-
 #include "absl/time/time.h"
 #include "base/log_limit.h"
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "base/runtime/runtime.h"
 #include "server/api/services/common/waiting_calls.h"
 
@@ -27,13 +25,12 @@ class StaleWatchGuard {
   // `lag_max` is how long the member may take to catch up before it counts as stale.
   StaleWatchGuard(Runtime& runtime, Replica& replica, WaitingCalls& waiting,
                   absl::Duration lag_max);
-  ~StaleWatchGuard() { Stop(); }
 
-  void Start();
-  void Stop();  // Blocks until no check is running. Idempotent.
+  void Start() { actor_.Spawn(Guard()); }
+  void Stop() { actor_.Stop(); }  // Blocks until no check is running. Idempotent.
 
  private:
-  void Check();
+  Task<> Guard();
   bool IsSlowerThanAnotherVoter() const;
   void EndCalls();
 
@@ -42,9 +39,8 @@ class StaleWatchGuard {
   WaitingCalls& waiting_;
   const absl::Duration lag_max_;
   LogLimit log_limit_{.interval = absl::Minutes(1)};  // Only the loop uses it.
-  const std::shared_ptr<LoopHandle> handle_ = std::make_shared<LoopHandle>();
   // Not the services loop, which measures the disk and so can hang along with it.
-  const std::unique_ptr<Loop> loop_;
+  Actor actor_;
 };
 
 }  // namespace kv::api

@@ -11,7 +11,7 @@ target_link_libraries(kvd PRIVATE kv_app kv_allocator)
 # The same program with the failpoints of base/failpoint.h: the files that contain failpoints are
 # compiled again. The program has its own folder, from which an image can be packed.
 add_executable(kvd_failpoints EXCLUDE_FROM_ALL $<TARGET_OBJECTS:kvd_main>
-  member/data_directory.cc member/membership/membership.cc member/bootstrap_driver.cc)
+  member/data_directory.cc member/membership/marker_keeper.cc member/bootstrap_driver.cc)
 target_compile_definitions(kvd_failpoints PRIVATE KVD_FAILPOINTS=1)
 target_compile_options(kvd_failpoints PRIVATE -O0)
 kv_fast_build(kvd_failpoints ON)

@@ -113,8 +113,7 @@ void Node::Run(MemberData data) {
     if (!marker.ok()) return Halt(std::string(Message(marker)));
     OnStarted(marker);
   };
-  membership_->Start(formed, std::bind_front(&Node::OnSuperseded, this));
-  membership_->Confirm(unconfirmed);
+  membership_->Start(unconfirmed, formed, std::bind_front(&Node::OnSuperseded, this));
   const auto read_self = [this] { return startup_.node_status(); };
   WatchPeers(context_, *replica_, read_self)
       .Start([this](const absl::StatusOr<uint64_t>& successor) {

@@ -22,7 +22,7 @@ std::vector<cluster::ListedMember> ListedPeers(const MemberOptions& config,
 // Updates Identity::listed_urls and replaced_urls at startup. `own_urls` are this member's current
 // peer URLs; `members` and `ancestors` come from its data directory. An address stays replaced
 // until it is configured again, or until the cluster assigns it to a member
-// (Membership::ReuseAddresses).
+// (RecordPublisher::ReuseAddresses).
 void UpdateReplacedUrls(const MemberOptions& config, const std::vector<std::string>& own_urls,
                         const raft::Members& members, const cluster::Ancestors& ancestors,
                         cluster::Identity& identity);

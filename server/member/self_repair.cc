@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "base/coverage.h"
@@ -32,9 +33,7 @@ void SelfRepair::Watch(Replica& replica, KvStateMachine& machine, LogStore& log)
     });
   }
   StartScrubber();
-  // The first check also deletes the previous process's obsolete files, so a crash loop must reach
-  // it.
-  context_.After(absl::ZeroDuration(), [this] { CheckFiles(); });
+  context_.StartNow(CheckFilesPeriodically());
   OnChange();
 }
 
@@ -59,17 +58,22 @@ void SelfRepair::StartScrubber() {
 }
 
 // Periodically looks for missing or corrupt files. Each check reports corruption as a side effect.
-void SelfRepair::CheckFiles() {
-  log_->database().CheckFilesExist().IgnoreError();
-  machine_->backend().database()->CheckFilesExist().IgnoreError();
-  disk_.CheckSmallFiles();
-  // Keep the corrupt files in damaged/ until this member has data again. Right after rejoining it
-  // has none.
-  const ReplicaStatus status = replica_->Status();
-  const bool has_data = status.applied != cluster::kBootstrapPosition && status.core.leader != 0 &&
-                        status.core.members.IsVoter(replica_->id());
-  if (has_data && !disk_.repair_record().corrupt()) disk_.RemoveCorruptFilesIfLowOnSpace();
-  context_.After(kFileCheckInterval, [this] { CheckFiles(); });
+Task<> SelfRepair::CheckFilesPeriodically() {
+  // The first check also deletes the previous process's obsolete files, so a crash loop must reach
+  // it.
+  co_await context_.Sleep(absl::ZeroDuration());
+  while (true) {
+    log_->database().CheckFilesExist().IgnoreError();
+    machine_->backend().database()->CheckFilesExist().IgnoreError();
+    disk_.CheckSmallFiles();
+    // Keep the corrupt files in damaged/ until this member has data again. Right after rejoining it
+    // has none.
+    const ReplicaStatus status = replica_->Status();
+    const bool has_data = status.applied != cluster::kBootstrapPosition &&
+                          status.core.leader != 0 && status.core.members.IsVoter(replica_->id());
+    if (has_data && !disk_.repair_record().corrupt()) disk_.RemoveCorruptFilesIfLowOnSpace();
+    co_await context_.Sleep(kFileCheckInterval);
+  }
 }
 
 void SelfRepair::OnChange() {
@@ -89,48 +93,71 @@ void SelfRepair::OnChange() {
     health_.clear_needs_operator();
   }
   Publish();
-  if (repair_record.corrupt()) Survey();
+  if (repair_record.corrupt()) context_.StartNow(Repair());
 }
 
-// Rereads the files that were reported as corrupt, on another thread.
-void SelfRepair::RecheckFiles() {
-  if (closed_) return;
-  if (!IsRunning()) return Survey();
-  if (recheck_loop_ == nullptr) recheck_loop_ = context_.runtime.NewSequence("recheck");
-  auto done = OnLoop(context_.actor.handle(), [this, change = change_count_,
-                                               repair_record = disk_.repair_record()](
-                                                  bool log_intact, bool state_intact) {
+// Alternates between deciding what to do and rereading the corrupt files, until the finding is
+// withdrawn or changes. After a change, OnChange starts the repair again if there is still a need.
+Task<> SelfRepair::Repair() {
+  while (true) {
+    uint64_t change = change_count_;
+    const cluster::NodeStatus self = read_self_();
+    PeerStatuses others = co_await AwaitSurvey(context_, self);
+    if (IsOutdated(change)) break;
+    Decide(std::move(others));
+    if (!IsRunning()) {
+      // Until the member is running, Startup rereads the files, so only repeat the survey.
+      co_await context_.Sleep(kHaltedSurveyInterval, NodePhase::kStopping);
+      if (IsOutdated(change)) break;
+      continue;
+    }
+
+    // If OnChange or Startup cancels the scheduled read, the coroutine ends here.
+    co_await Await<bool>(
+        [&](auto done) { disk_.recheck().Schedule(std::bind_front(std::move(done), true)); });
+    if (closed_) break;
+    if (!IsRunning()) continue;
+
+    change = change_count_;
+    const repair::RepairRecord repair_record = disk_.repair_record();
+    const Intact intact =
+        co_await context_.AwaitOnLoop<Intact>([&](auto done) { RereadFiles(std::move(done)); });
     // The recheck is able to detect this corruption, so trust it if it later finds the state
     // intact.
-    trusts_checksums_ |= !state_intact && !repair_record.state_corruption.empty() &&
+    trusts_checksums_ |= !intact.state && !repair_record.state_corruption.empty() &&
                          !repair_record.state_corruption.transient();
-    const bool is_outdated = change != change_count_ || repair_record != disk_.repair_record();
-    if (closed_ || is_outdated || !IsRunning()) return;
-    if (WithdrawIfDisproved(log_intact, state_intact)) return;
+    if (IsOutdated(change) || repair_record != disk_.repair_record() || !IsRunning()) break;
+    if (WithdrawIfDisproved(intact.log, intact.state)) break;
     const DiskErrorReport& finding = repair_record.least_certain();
     if (disk_.recheck().Record(finding) >= repair::TimeToConfirm(finding)) Confirm();
-    Survey();
-  });
+  }
+  co_return absl::OkStatus();
+}
+
+// Rereads the files that were reported as corrupt, and calls `done`, both on another thread.
+void SelfRepair::RereadFiles(absl::AnyInvocable<void(Intact) &&> done) {
+  if (recheck_loop_ == nullptr) recheck_loop_ = context_.runtime.NewSequence("recheck");
   const bool recheck_log = disk_.log_corrupt() && disk_.CheckSmallFiles();
-  recheck_loop_->Post(
-      [this, done, recheck_log, finding = disk_.state_corruption().finding()]() mutable {
-        bool state_intact = false;
-        if (finding.kind == StateCorruption::Kind::kLost) {
-          const auto opened = KvStateMachine::Open(
-              ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
-          state_intact = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
-        } else if (finding.kind != StateCorruption::Kind::kNone) {
-          state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
-                         machine_->backend().database()->Recheck(finding.text).ok();
-        }
-        // Also check the values themselves, because a value may have been corrupted before its file
-        // was checksummed.
-        if (state_intact && !finding.transient()) {
-          const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
-          state_intact = view.CheckValues(View::Values::kAll).ok();
-        }
-        done(recheck_log && log_->database().Recheck({}).ok(), state_intact);
-      });
+  recheck_loop_->Post([this, done = std::move(done), recheck_log,
+                       finding = disk_.state_corruption().finding()]() mutable {
+    bool state_intact = false;
+    if (finding.kind == StateCorruption::Kind::kLost) {
+      const auto opened = KvStateMachine::Open(
+          ReadOnlyState(context_.env, disk_.storage(), context_.config.max_cluster_version));
+      state_intact = opened.ok() && (*opened)->applied().index >= machine_->applied().index;
+    } else if (finding.kind != StateCorruption::Kind::kNone) {
+      state_intact = StateDirectory::CheckStateFile(context_.env, disk_.Path("member")).ok() &&
+                     machine_->backend().database()->Recheck(finding.text).ok();
+    }
+    // Also check the values themselves, because a value may have been corrupted before its file
+    // was checksummed.
+    if (state_intact && !finding.transient()) {
+      const View view = machine_->store().Latest().WithCancel([this] { return !closed_; });
+      state_intact = view.CheckValues(View::Values::kAll).ok();
+    }
+    std::move(done)(
+        {.log = recheck_log && log_->database().Recheck({}).ok(), .state = state_intact});
+  });
 }
 
 // Withdraws a corruption finding if the recheck found the files intact. Returns true if it withdrew
@@ -184,18 +211,6 @@ void SelfRepair::Confirm() {
   // write ends the process.
   if (disk_.log_corrupt() && FileExists(context_.env, disk_.Path("member/log")).value_or(false))
     log_->ReleaseBuffers().IgnoreError();
-}
-
-void SelfRepair::Survey() {
-  SurveyAll(context_, read_self_(), {}, [this, change = change_count_](PeerStatuses others) {
-    if (closed_ || change != change_count_) return;
-    Decide(std::move(others));
-    if (IsRunning()) return disk_.recheck().Schedule([this] { RecheckFiles(); });
-    // Until the member is running, Startup rereads the files, so only repeat the survey.
-    context_.actor.loop().PostAfter(kHaltedSurveyInterval, [this, change] {
-      if (!closed_ && change == change_count_) Survey();
-    });
-  });
 }
 
 void SelfRepair::Decide(PeerStatuses others) {

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "absl/functional/any_invocable.h"
 #include "server/member/context.h"
 #include "server/member/data_directory.h"
 #include "server/member/repair/decision.h"
@@ -40,13 +41,21 @@ class SelfRepair {
   void Close();
 
  private:
+  // What a recheck has found to be readable again.
+  struct Intact {
+    bool log = false;
+    bool state = false;
+  };
+
   bool IsRunning() const { return replica_ != nullptr && context_.active(); }
+  // Whether OnChange has run since `change_count_` was `change`, or Close has been called.
+  bool IsOutdated(uint64_t change) const { return closed_ || change != change_count_; }
   void StartScrubber();
-  void CheckFiles();
-  void RecheckFiles();
+  Task<> CheckFilesPeriodically();
+  Task<> Repair();
+  void RereadFiles(absl::AnyInvocable<void(Intact) &&> done);
   bool WithdrawIfDisproved(bool log_intact, bool state_intact);
   void Confirm();
-  void Survey();
   void Decide(std::vector<cluster::PeerStatus> others);
   uint64_t MissingBytes();
   void Publish();

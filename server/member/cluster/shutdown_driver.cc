@@ -12,39 +12,22 @@ constexpr absl::Duration kTickInterval = absl::Milliseconds(200);
 ShutdownDriver::ShutdownDriver(Parts parts, ShutdownOptions options)
     : parts_(std::move(parts)),
       began_(parts_.runtime->Uptime()),
-      handle_(std::make_shared<LoopHandle>()),
       policy_(options),
-      loop_(parts_.runtime->NewSequence("kvd-stopping")) {
-  handle_->Open(loop_.get());
-}
-
-ShutdownDriver::~ShutdownDriver() {
-  handle_->Close();
-  loop_->Stop();
-}
+      actor_(*parts_.runtime, "kvd-stopping") {}
 
 absl::Duration ShutdownDriver::Now() const { return parts_.runtime->Uptime() - began_; }
 
-void ShutdownDriver::Start() {
-  loop_->Post([this] {
-    loop_->AssertCurrent();
-    Tick();
-  });
-}
+void ShutdownDriver::Start() { actor_.Spawn(TickPeriodically()); }
 
 void ShutdownDriver::SkipWaits() {
-  loop_->Post([this] {
-    loop_->AssertCurrent();
-    Perform(policy_.SkipWaits());
-  });
+  actor_.Post([this] { Perform(policy_.SkipWaits()); });
 }
 
-void ShutdownDriver::Tick() {
-  Perform(policy_.Tick(Now(), parts_.facts()));
-  loop_->PostAfter(kTickInterval, [this] {
-    loop_->AssertCurrent();
-    Tick();
-  });
+Task<> ShutdownDriver::TickPeriodically() {
+  while (true) {
+    Perform(policy_.Tick(Now(), parts_.facts()));
+    co_await actor_.Sleep(kTickInterval);
+  }
 }
 
 std::string ShutdownDriver::waits_for() const {
@@ -53,6 +36,7 @@ std::string ShutdownDriver::waits_for() const {
 }
 
 void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
+  actor_.loop().AssertCurrent();
   {
     const MutexLock held(waits_mutex_);
     waits_for_ = output.shut_down ? "" : policy_.waits_for();
@@ -61,15 +45,13 @@ void ShutdownDriver::Perform(ShutdownPolicy::Output output) {
   if (output.stop_being_ready && std::exchange(ready_, false)) parts_.stop_being_ready();
   if (output.drain_clients) parts_.drain_clients();
   if (output.read_desired) {
-    parts_.desired->Read(OnLoop(handle_, [this](const DesiredCount& count) {
-      loop_->AssertCurrent();
+    parts_.desired->Read(OnLoop(actor_.handle(), [this](const DesiredCount& count) {
       Perform(policy_.DesiredRead(Now(), count));
     }));
   }
   if (const std::optional<StopReason> reason = output.request_restart_lock) {
     parts_.request_restart_lock(*reason,
-                                OnLoop(handle_, [this, reason](const absl::Status& answer) {
-                                  loop_->AssertCurrent();
+                                OnLoop(actor_.handle(), [this, reason](const absl::Status& answer) {
                                   Perform(policy_.OnLeaderResponse(Now(), *reason, answer));
                                 }));
   }

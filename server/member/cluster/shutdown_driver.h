@@ -5,7 +5,6 @@
 #pragma once
 
 #include <functional>
-#include <memory>
 #include <string>
 #include <string_view>
 
@@ -13,7 +12,7 @@
 #include "absl/functional/any_invocable.h"
 #include "absl/time/time.h"
 #include "base/mutex.h"
-#include "base/runtime/loop_handle.h"
+#include "base/runtime/actor.h"
 #include "base/runtime/runtime.h"
 #include "server/member/cluster/platform.h"
 #include "server/member/cluster/shutdown_policy.h"
@@ -38,7 +37,6 @@ class ShutdownDriver {
   };
 
   ShutdownDriver(Parts parts, ShutdownOptions options);
-  ~ShutdownDriver();
 
   void Start();  // Begins the shutdown. Call it once.
   // Skips the remaining waits and shuts down now. Thread-safe.
@@ -47,18 +45,17 @@ class ShutdownDriver {
   std::string waits_for() const;
 
  private:
-  void Tick() ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
-  void Perform(ShutdownPolicy::Output output) ABSL_EXCLUSIVE_LOCKS_REQUIRED(*loop_);
+  Task<> TickPeriodically();
+  void Perform(ShutdownPolicy::Output output);
   absl::Duration Now() const;
 
   const Parts parts_;
   const absl::Duration began_;
-  const std::shared_ptr<LoopHandle> handle_;
   ShutdownPolicy policy_;
   bool ready_ = true;
   mutable Mutex waits_mutex_;
   std::string waits_for_ ABSL_GUARDED_BY(waits_mutex_);
-  std::unique_ptr<Loop> loop_;
+  Actor actor_;
 };
 
 }  // namespace kv::cluster

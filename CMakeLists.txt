@@ -29,7 +29,7 @@ if(PROJECT_IS_TOP_LEVEL AND NOT CMAKE_BUILD_TYPE AND NOT CMAKE_CONFIGURATION_TYP
 endif()
 
 if(KVD_CLIENT_ONLY)
-  add_subdirectory(client)
+  add_subdirectory(client/cpp)
   return()
 endif()
 

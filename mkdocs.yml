@@ -8,7 +8,7 @@ use_directory_urls: false
 # The hooks add the pages from their places in the repository, and take the navigation from docs/README.md.
 docs_dir: packaging/site/assets
 hooks: [packaging/site/hooks.py]
-watch: [README.md, docs, client/examples, client/include]
+watch: [README.md, docs, client/examples, client/cpp/include]
 
 strict: true
 validation:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 EXEMPT = Path(".ci/lint-exempt.txt")
 BUILD = Path("build/lint-all")
-INCLUDE_FOLDERS = (Path(), Path("client/include"))
+INCLUDE_FOLDERS = (Path(), Path("client/cpp/include"))
 TOOLS = Path(__file__).resolve().parent.parent / "build/tools/bin"
 LANGUAGES = {".c": "c", ".py": "python", ".pyi": "python", ".go": "go", ".sh": "shell", ".bash": "shell"}
 LANGUAGES |= dict.fromkeys((".h", ".hpp", ".cc", ".cpp", ".cxx"), "c++")

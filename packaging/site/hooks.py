@@ -11,7 +11,7 @@ from dialect import LINK, Translator
 from mkdocs.exceptions import PluginError
 from mkdocs.structure.files import File
 
-HEADERS = "client/include/kvd"
+HEADERS = "client/cpp/include/kvd"
 REFERENCE = "reference"
 DOXYGEN_STYLE = pathlib.Path("/usr/share/doxygen-awesome-css/doxygen-awesome.css")
 

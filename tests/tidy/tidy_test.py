@@ -53,7 +53,7 @@ SUBFOLDERS = {
     "server/member": [["cluster"], ["repair"], [".", "kube"]],
     "server/ops": [["backup", "console", "migration", "monitor", "tracing"]],
     "server/app": [["config"], ["."]],
-    "client": [["."], ["kvctl"]],
+    "client": [["cpp"], ["examples", "kvctl"]],
 }
 
 # 3. Folders that only some may include, whatever the first table says. The main rule is that the database works

@@ -5,7 +5,7 @@
 #include <string>
 
 #include "absl/status/statusor.h"
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/cli/arguments.h"
 #include "client/kvctl/cli/terminal.h"
 #include "proto/etcd/rpc.pb.h"

@@ -19,10 +19,10 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/quoting.h"
+#include "client/cpp/rpc_client.h"
 #include "client/kvctl/cli/arguments.h"
 #include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/output/output.h"
-#include "client/rpc_client.h"
 
 namespace kv::kvctl {
 

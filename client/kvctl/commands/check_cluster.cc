@@ -10,12 +10,12 @@
 #include <thread>
 
 #include "base/url.h"
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
+#include "client/cpp/watcher.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/remote/survey.h"
-#include "client/watcher.h"
 
 namespace kv::kvctl {
 namespace {

@@ -14,7 +14,7 @@
 #include "absl/strings/ascii.h"
 #include "base/owned_path.h"
 #include "base/version.h"
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/remote/survey.h"
 

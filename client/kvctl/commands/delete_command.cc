@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"

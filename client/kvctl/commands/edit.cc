@@ -8,7 +8,7 @@
 
 #include "base/file.h"
 #include "base/quoting.h"
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"

@@ -13,13 +13,13 @@
 #include <utility>
 
 #include "base/wildcard_hint.h"
-#include "client/backend.h"
+#include "client/cpp/backend.h"
+#include "client/cpp/watcher.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/store_queries.h"
-#include "client/watcher.h"
 
 namespace kv::kvctl {
 namespace {

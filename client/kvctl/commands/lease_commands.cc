@@ -3,10 +3,10 @@
 #include <deque>
 #include <future>
 
+#include "client/cpp/lease_keeper.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
-#include "client/lease_keeper.h"
 #include "proto/etcd/errors.h"
 #include "proto/kvd/v1/browse.pb.h"
 

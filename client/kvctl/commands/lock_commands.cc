@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "absl/functional/function_ref.h"
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"

@@ -3,7 +3,7 @@
 
 #include <chrono>
 
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/progress_line.h"

@@ -2,7 +2,7 @@
 
 #include <type_traits>
 
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"

@@ -4,7 +4,7 @@
 #include <cmath>
 
 #include "base/byte_size.h"
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/commands/single_key.h"

@@ -5,7 +5,7 @@
 #include <tuple>
 #include <utility>
 
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/commands/commands.h"

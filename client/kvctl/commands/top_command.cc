@@ -11,7 +11,7 @@
 #include <thread>
 #include <utility>
 
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/survey.h"

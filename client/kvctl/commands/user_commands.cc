@@ -8,7 +8,7 @@
 #include "base/new_password.h"
 #include "base/principal.h"
 #include "base/text.h"
-#include "client/auth_methods.h"
+#include "client/cpp/auth_methods.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"

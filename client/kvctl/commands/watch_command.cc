@@ -8,6 +8,7 @@
 #include <mutex>
 #include <thread>
 
+#include "client/cpp/watcher.h"
 #include "client/kvctl/cli/program.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/cli/session.h"
@@ -15,7 +16,6 @@
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/commands/single_key.h"
 #include "client/kvctl/commands/watch_reload.h"
-#include "client/watcher.h"
 
 namespace kv::kvctl {
 namespace {

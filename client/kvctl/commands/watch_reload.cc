@@ -6,10 +6,10 @@
 #include <utility>
 
 #include "absl/time/clock.h"
-#include "client/backend.h"
+#include "client/cpp/backend.h"
+#include "client/cpp/range_reader.h"
+#include "client/cpp/watcher.h"
 #include "client/kvctl/cli/program.h"
-#include "client/range_reader.h"
-#include "client/watcher.h"
 
 namespace kv::kvctl {
 namespace {

@@ -16,7 +16,7 @@
 
 #include "absl/status/statusor.h"
 #include "base/descriptor.h"
-#include "client/watcher.h"
+#include "client/cpp/watcher.h"
 
 namespace kv::kvctl {
 

@@ -4,7 +4,7 @@
 #include <string>
 
 #include "absl/status/statusor.h"
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 #include "storage/snapshot/snapshot_file.h"
 
 namespace kv::kvctl {

@@ -10,7 +10,7 @@
 
 #include "absl/time/clock.h"
 #include "base/sha256.h"
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/offline/change_feed.h"
 #include "client/kvctl/offline/download.h"
 #include "client/kvctl/offline/owner_env.h"

@@ -15,8 +15,8 @@
 
 #include "absl/time/clock.h"
 #include "base/quoting.h"
-#include "client/admin_methods.h"
-#include "client/backend.h"
+#include "client/cpp/admin_methods.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/cli/requests.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/commands/single_key.h"

@@ -12,7 +12,7 @@
 
 #include "base/quoting.h"
 #include "base/status.h"
-#include "client/admin_methods.h"
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/cli/session.h"
 #include "client/kvctl/commands/commands.h"
 #include "client/kvctl/offline/download.h"

@@ -8,7 +8,7 @@
 #include "absl/functional/function_ref.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::kvctl {
 

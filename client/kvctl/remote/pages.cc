@@ -4,7 +4,7 @@
 
 #include <utility>
 
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 #include "client/kvctl/cli/session.h"
 
 namespace kv::kvctl {

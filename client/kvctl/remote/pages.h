@@ -5,8 +5,8 @@
 #include <optional>
 
 #include "absl/status/statusor.h"
+#include "client/cpp/range_reader.h"
 #include "client/kvctl/output/progress_line.h"
-#include "client/range_reader.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::kvctl {

@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::kvctl {
 

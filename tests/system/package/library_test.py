@@ -62,7 +62,7 @@ def test_an_including_project_gets_only_the_client(folder):
         each["file"]: each["command"] for each in json.loads((folder / "out/compile_commands.json").read_text())
     }
     kvd = folder / "third_party/kvd"
-    assert re.findall(r" (-[DIOWf]\S*)", commands.pop(f"{folder}/hello.cc")) == [f"-I{kvd}/client/include"]
+    assert re.findall(r" (-[DIOWf]\S*)", commands.pop(f"{folder}/hello.cc")) == [f"-I{kvd}/client/cpp/include"]
 
     # The library has its own list of sources, and only the long tests link it.
     pending = [kvd / file for file in commands if file.startswith(str(kvd))]

@@ -1,5 +1,5 @@
 // Tests the lease keeper against a test server with configured responses.
-#include "client/lease_keeper.h"
+#include "client/cpp/lease_keeper.h"
 
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>

@@ -1,5 +1,5 @@
 // Tests the client against test servers in this process.
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>

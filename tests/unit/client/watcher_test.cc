@@ -1,5 +1,5 @@
 // Tests the watcher against test servers whose streams fail at configured points.
-#include "client/watcher.h"
+#include "client/cpp/watcher.h"
 
 #include <grpcpp/server.h>
 #include <grpcpp/server_builder.h>

@@ -8,9 +8,9 @@
 #include "base/status.h"
 #include "base/status_tag.h"
 #include "base/text.h"
-#include "client/backend.h"
-#include "client/range_reader.h"
-#include "client/watcher.h"
+#include "client/cpp/backend.h"
+#include "client/cpp/range_reader.h"
+#include "client/cpp/watcher.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::client {

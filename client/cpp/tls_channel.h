@@ -12,7 +12,7 @@
 
 #include "absl/status/status.h"
 #include "base/url.h"
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::client {
 

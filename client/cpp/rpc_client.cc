@@ -1,4 +1,4 @@
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 #include <arpa/inet.h>
 #include <grpcpp/alarm.h>
@@ -25,7 +25,7 @@
 #include "base/url.h"
 #include "base/x509/certificates.h"
 #include "base/x509/names.h"
-#include "client/tls_channel.h"
+#include "client/cpp/tls_channel.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::client {

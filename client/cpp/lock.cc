@@ -11,8 +11,8 @@
 #include <thread>
 
 #include "base/status.h"
-#include "client/backend.h"
-#include "client/lease_keeper.h"
+#include "client/cpp/backend.h"
+#include "client/cpp/lease_keeper.h"
 
 namespace kvd {
 namespace {

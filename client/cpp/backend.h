@@ -5,7 +5,7 @@
 
 #include <atomic>
 
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::client {
 

@@ -14,7 +14,7 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::client {
 

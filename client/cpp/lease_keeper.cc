@@ -1,4 +1,4 @@
-#include "client/lease_keeper.h"
+#include "client/cpp/lease_keeper.h"
 
 #include <time.h>
 

@@ -1,4 +1,4 @@
-#include "client/tls_channel.h"
+#include "client/cpp/tls_channel.h"
 
 #include <fmt/format.h>
 #include <grpcpp/security/tls_credentials_options.h>

@@ -1,6 +1,6 @@
 #include <kvd/lock.h>
 
-#include "client/backend.h"
+#include "client/cpp/backend.h"
 
 namespace kv::client {
 

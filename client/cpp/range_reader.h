@@ -1,7 +1,7 @@
 // Reads a range of any size with several requests.
 #pragma once
 
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::client {
 

@@ -1,7 +1,7 @@
 // The methods of the services kvd.v1.Admin and kvd.v1.Quotas, for RpcClient::Call.
 #pragma once
 
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 #include "proto/kvd/v1/admin.pb.h"
 
 namespace kv::client {

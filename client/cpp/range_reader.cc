@@ -1,4 +1,4 @@
-#include "client/range_reader.h"
+#include "client/cpp/range_reader.h"
 
 #include <algorithm>
 

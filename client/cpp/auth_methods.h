@@ -2,7 +2,7 @@
 // because RpcClient calls it automatically.
 #pragma once
 
-#include "client/rpc_client.h"
+#include "client/cpp/rpc_client.h"
 
 namespace kv::client {
 

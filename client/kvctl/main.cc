@@ -7,13 +7,13 @@
 #include <vector>
 
 #include "base/standard_files.h"
+#include "client/kvctl/app/commands.h"
+#include "client/kvctl/app/completion.h"
 #include "client/kvctl/cli/arguments.h"
-#include "client/kvctl/cli/completion.h"
-#include "client/kvctl/cli/discovery.h"
 #include "client/kvctl/cli/parser.h"
-#include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/suggestions.h"
-#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/discovery.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

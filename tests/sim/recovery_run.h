@@ -16,7 +16,7 @@
 #include <string>
 #include <string_view>
 
-#include "client/kvctl/recovery/recovery_plan.h"
+#include "client/kvctl/cluster/recovery_plan.h"
 #include "server/member/cluster/recovery_facts.h"
 #include "tests/sim/run.h"
 #include "tests/support/memory_store.h"

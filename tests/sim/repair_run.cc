@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "client/kvctl/recovery/recovery_plan.h"
+#include "client/kvctl/cluster/recovery_plan.h"
 #include "tests/sim/recovery_run.h"
 
 namespace kv::sim {

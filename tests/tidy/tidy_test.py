@@ -34,10 +34,12 @@ MAY_INCLUDE = {
     "server/ops": [*FOUNDATION, *CORE, "server/net", "server/api", "server/member"],
     "server/app": [*FOUNDATION, *CORE, "server/net", "server/api", "server/member", "server/ops"],
     "server/main.cc": [*FOUNDATION, "server"],
-    # Of the client, only kvctl's offline commands include server code, because a restore applies log entries.
+    # Of the client, only kvctl's backup commands include server code, because a restore applies log entries.
     "client": ["base", "proto"],
-    "client/kvctl": ["storage"],
-    "client/kvctl/offline": [*CORE, "server/ops"],
+    "client/kvctl/backup": ["storage", *CORE, "server/ops"],
+    "client/kvctl/files": ["storage/disk"],
+    "client/kvctl/provision": ["storage/backup", "storage/disk", "storage/objects"],
+    "client/kvctl/app/etcd_commands.cc": ["storage/etcd"],
     "tests": [*FOUNDATION, "server", "client"],
 }
 
@@ -58,13 +60,13 @@ SUBFOLDERS = {
 
 # 3. Folders that only some may include, whatever the first table says. The main rule is that the database works
 # without its operational extras: they implement interfaces of api and member, and app connects them.
-USERS_OF_OPS = ["server/ops", "server/app", "server/main.cc", "client/kvctl/offline"]
+USERS_OF_OPS = ["server/ops", "server/app", "server/main.cc", "client/kvctl/backup"]
 ONLY_FOR = {
     "server/ops": USERS_OF_OPS,
-    "storage/backup": USERS_OF_OPS,
-    "storage/etcd": USERS_OF_OPS,
-    "storage/objects": [*USERS_OF_OPS, "storage/backup"],
-    "client/kvctl/offline/replay_job.h": ["client/kvctl/offline"],  # It includes server/ops.
+    "storage/backup": [*USERS_OF_OPS, "client/kvctl/provision"],
+    "storage/etcd": [*USERS_OF_OPS, "client/kvctl/app/etcd_commands.cc"],
+    "storage/objects": [*USERS_OF_OPS, "storage/backup", "client/kvctl/provision"],
+    "client/kvctl/backup/replay_job.h": ["client/kvctl/backup"],  # It includes server/ops.
     # The others reach their peers through the interface Network, which the simulation replaces.
     "server/replica/peers": ["server/ops/tracing", "server/app"],
     # Raft, the storage and the client have no event loops.
@@ -172,8 +174,8 @@ def check(files):
         ("server/ops/monitor/x.cc", "server/app/server.h", "MAY_INCLUDE"),
         ("server/ninth/x.cc", "base/entry.h", "MAY_INCLUDE"),
         ("client/x.cc", "server/app/config/config.h", "MAY_INCLUDE"),
-        ("client/kvctl/commands/x.cc", "server/raft/members.h", "MAY_INCLUDE"),
-        ("client/kvctl/commands/x.cc", "client/kvctl/offline/replay_job.h", "only for"),
+        ("client/kvctl/keys/x.cc", "server/raft/members.h", "MAY_INCLUDE"),
+        ("client/kvctl/keys/x.cc", "client/kvctl/backup/replay_job.h", "only for"),
         ("storage/mvcc/x.cc", "storage/backup/format.h", "SUBFOLDERS"),
         ("server/member/cluster/x.cc", "server/member/node.h", "SUBFOLDERS"),
         ("server/member/x.cc", "server/member/kube/marker.h", "SUBFOLDERS"),
@@ -182,7 +184,7 @@ def check(files):
         ("server/ops/new/x.cc", "server/ops/new/x.h", "SUBFOLDERS"),
         ("server/member/x.cc", "storage/backup/repository.h", "only for"),
         ("server/api/services/x.cc", "storage/etcd/export.h", "only for"),
-        ("client/kvctl/commands/x.cc", "storage/objects/object_store.h", "only for"),
+        ("client/kvctl/keys/x.cc", "storage/objects/object_store.h", "MAY_INCLUDE"),
         ("server/member/x.cc", "server/replica/peers/peer_network.h", "only for"),
         ("server/raft/x.cc", "base/runtime/runtime.h", "only for"),
     ],
@@ -204,7 +206,7 @@ def test_a_forbidden_include_is_found(path, target, table):
         ("server/ops/migration/x.cc", "storage/etcd/directory.h"),
         ("server/app/config/x.cc", "server/ops/tracing/settings.h"),
         ("server/main.cc", "storage/etcd/directory.h"),
-        ("client/kvctl/offline/x.cc", "server/ops/backup/restore.h"),
+        ("client/kvctl/backup/x.cc", "server/ops/backup/restore.h"),
         ("tests/unit/kv/x.cc", "server/ops/backup/uploader.h"),
     ],
 )

@@ -18,8 +18,8 @@
 #include "base/owned_path.h"
 #include "base/quoting.h"
 #include "base/yaml.h"
-#include "client/kvctl/cli/session.h"
-#include "client/kvctl/offline/owner_env.h"
+#include "client/kvctl/files/owner_env.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

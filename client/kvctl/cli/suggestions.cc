@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/quoting.h"
-#include "client/kvctl/cli/session.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

@@ -2,10 +2,10 @@
 
 #include <fmt/format.h>
 
-#include "client/kvctl/cli/session.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/pages.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "client/cpp/backend.h"
-#include "client/kvctl/cli/session.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

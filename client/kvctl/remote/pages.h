@@ -6,7 +6,7 @@
 
 #include "absl/status/statusor.h"
 #include "client/cpp/range_reader.h"
-#include "client/kvctl/output/progress_line.h"
+#include "client/kvctl/cli/progress_line.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::kvctl {

@@ -10,8 +10,8 @@
 
 #include "client/cpp/auth_methods.h"
 #include "client/cpp/watcher.h"
-#include "client/kvctl/cli/session.h"
 #include "client/kvctl/output/go_text.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "absl/status/statusor.h"
-#include "client/kvctl/cli/session.h"
+#include "client/kvctl/remote/session.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/kvd/v1/admin.pb.h"
 

@@ -4,11 +4,11 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
-#include "client/kvctl/cli/completion.h"
+#include "client/kvctl/app/commands.h"
+#include "client/kvctl/app/completion.h"
 #include "client/kvctl/cli/parser.h"
-#include "client/kvctl/cli/requests.h"
-#include "client/kvctl/cli/session.h"
-#include "client/kvctl/commands/commands.h"
+#include "client/kvctl/remote/requests.h"
+#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

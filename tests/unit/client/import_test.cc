@@ -4,7 +4,7 @@
 #include <filesystem>
 #include <fstream>
 
-#include "client/kvctl/commands/progress.h"
+#include "client/kvctl/keys/import_progress.h"
 #include "client/kvctl/output/json_lines.h"
 #include "tests/support/temporary_directory.h"
 

@@ -21,7 +21,7 @@
 #include <map>
 
 #include "base/status.h"
-#include "client/kvctl/recovery/recovery_plan.h"
+#include "client/kvctl/cluster/recovery_plan.h"
 #include "server/member/cluster/force.h"
 #include "server/replica/forward.h"
 #include "storage/mvcc/lineage.h"

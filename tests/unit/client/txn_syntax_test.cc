@@ -1,8 +1,8 @@
-#include "client/kvctl/cli/txn_syntax.h"
+#include "client/kvctl/keys/txn_syntax.h"
 
 #include <catch2/catch_test_macros.hpp>
 
-#include "client/kvctl/commands/txn_requests.h"
+#include "client/kvctl/keys/txn_requests.h"
 
 namespace kv::kvctl {
 namespace {

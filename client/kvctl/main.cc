@@ -7,9 +7,11 @@
 #include <vector>
 
 #include "base/standard_files.h"
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/app/completion.h"
+#include "client/kvctl/app/root.h"
 #include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/remote/discovery.h"

@@ -39,7 +39,6 @@ MAY_INCLUDE = {
     "client/kvctl/backup": ["storage", *CORE, "server/ops"],
     "client/kvctl/files": ["storage/disk"],
     "client/kvctl/provision": ["storage/backup", "storage/disk", "storage/objects"],
-    "client/kvctl/app/etcd_commands.cc": ["storage/etcd"],
     "tests": [*FOUNDATION, "server", "client"],
 }
 
@@ -56,17 +55,28 @@ SUBFOLDERS = {
     "server/ops": [["backup", "console", "migration", "monitor", "tracing"]],
     "server/app": [["config"], ["."]],
     "client": [["cpp"], ["examples", "kvctl"]],
+    "client/kvctl": [
+        ["files", "output"],
+        ["cli"],
+        ["remote"],
+        ["backup", "cluster", "keys", "provision"],
+        ["app"],
+        ["."],
+    ],
 }
 
 # 3. Folders that only some may include, whatever the first table says. The main rule is that the database works
 # without its operational extras: they implement interfaces of api and member, and app connects them.
 USERS_OF_OPS = ["server/ops", "server/app", "server/main.cc", "client/kvctl/backup"]
+# The parts of kvctl that may connect to a cluster. Provisioning only writes files.
+KVCTL_ONLINE = [f"client/kvctl/{part}" for part in ("remote", "backup", "cluster", "keys", "app", "main.cc")]
 ONLY_FOR = {
     "server/ops": USERS_OF_OPS,
     "storage/backup": [*USERS_OF_OPS, "client/kvctl/provision"],
-    "storage/etcd": [*USERS_OF_OPS, "client/kvctl/app/etcd_commands.cc"],
+    "storage/etcd": USERS_OF_OPS,
     "storage/objects": [*USERS_OF_OPS, "storage/backup", "client/kvctl/provision"],
-    "client/kvctl/backup/replay_job.h": ["client/kvctl/backup"],  # It includes server/ops.
+    "client/cpp": KVCTL_ONLINE,
+    "client/kvctl/remote": KVCTL_ONLINE,
     # The others reach their peers through the interface Network, which the simulation replaces.
     "server/replica/peers": ["server/ops/tracing", "server/app"],
     # Raft, the storage and the client have no event loops.
@@ -175,7 +185,10 @@ def check(files):
         ("server/ninth/x.cc", "base/entry.h", "MAY_INCLUDE"),
         ("client/x.cc", "server/app/config/config.h", "MAY_INCLUDE"),
         ("client/kvctl/keys/x.cc", "server/raft/members.h", "MAY_INCLUDE"),
-        ("client/kvctl/keys/x.cc", "client/kvctl/backup/replay_job.h", "only for"),
+        ("client/kvctl/keys/x.cc", "client/kvctl/backup/replay_job.h", "SUBFOLDERS"),
+        ("client/kvctl/cli/x.cc", "client/kvctl/remote/session.h", "SUBFOLDERS"),
+        ("client/cpp/x.cc", "client/kvctl/cli/printing.h", "SUBFOLDERS"),
+        ("client/kvctl/provision/x.cc", "client/kvctl/remote/session.h", "only for"),
         ("storage/mvcc/x.cc", "storage/backup/format.h", "SUBFOLDERS"),
         ("server/member/cluster/x.cc", "server/member/node.h", "SUBFOLDERS"),
         ("server/member/x.cc", "server/member/kube/marker.h", "SUBFOLDERS"),

@@ -12,8 +12,10 @@
 
 #include "base/descriptor.h"
 #include "base/quoting.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/app/root.h"
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/parser.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"

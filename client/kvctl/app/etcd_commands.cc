@@ -1,11 +1,12 @@
 // The commands that kvctl offers when it is invoked as etcdctl or etcdutl.
-#include <rocksdb/env.h>
 #include <unistd.h>
 
 #include "base/version.h"
-#include "client/kvctl/app/commands.h"
-#include "client/kvctl/remote/session.h"
-#include "storage/etcd/summary.h"
+#include "client/kvctl/app/root.h"
+#include "client/kvctl/backup/commands.h"
+#include "client/kvctl/cli/exit_codes.h"
+#include "client/kvctl/cli/printing.h"
+#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {
@@ -39,26 +40,6 @@ Outcome Migrate(const MigrateArguments& arguments) {
                                     api::kApiMinorVersion));
   }
   return LeaveDirectoryAlone(arguments);
-}
-
-struct FileHashArguments : Arguments {
-  int64_t rev = Bind(&rev, "rev", "compute the hash up to this revision (0: latest)");
-};
-
-Outcome ShowFileHash(const FileHashArguments& arguments) {
-  if (arguments.rest.size() != 1) {
-    return Fail(kError, "hashkv expects one argument: an etcd snapshot or database file");
-  }
-  ASSIGN_OR_RETURN(const Session session, Session::OpenOffline(arguments));
-  RETURN_IF_ERROR(session.CanShow(pb::HashKVResponse()));
-  const auto file = SummarizeEtcdFile(rocksdb::Env::Default(), arguments.rest[0], arguments.rev);
-  RETURN_IF_ERROR(AsGeneralError(file.status()));
-  pb::HashKVResponse hash;
-  hash.set_hash(file->keys_hash);
-  hash.set_hash_revision(file->revision);
-  hash.set_compact_revision(file->compacted);
-  Print(*Show(hash, session.style()));
-  return kOk;
 }
 
 // Removes all subcommands except `names`, because the others would make abbreviations ambiguous.
@@ -97,12 +78,7 @@ Command EtcdRoot(Command root) {
   }
   KeepCommands(root, "completion defrag help snapshot version");
   KeepCommands(ChildNamed(root, "snapshot"), "restore status");
-  root.children.push_back(
-      {.name = "hashkv",
-       .summary = "Print the hash of the keys in an etcd snapshot or database file",
-       .arguments = "<filename>",
-       .run = ShowFileHash,
-       .offline = true});
+  root.children.push_back(FileHashCommand());
   root.children.push_back(
       {.name = "migrate",
        .summary = "No-op, for compatibility: kvd upgrades its files automatically",

@@ -5,9 +5,10 @@
 
 #include "absl/time/clock.h"
 #include "base/wildcard_hint.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/backup/commands.h"
 #include "client/kvctl/backup/replay_job.h"
 #include "client/kvctl/backup/restoring.h"
+#include "client/kvctl/cli/signals.h"
 #include "client/kvctl/files/owner_env.h"
 #include "client/kvctl/output/json_lines.h"
 #include "client/kvctl/remote/session.h"

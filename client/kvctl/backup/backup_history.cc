@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/wildcard_hint.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/backup/commands.h"
 #include "client/kvctl/backup/replay_job.h"
 #include "client/kvctl/cli/progress_line.h"
 #include "client/kvctl/output/go_text.h"

@@ -14,6 +14,7 @@
 #include "client/kvctl/backup/change_feed.h"
 #include "client/kvctl/backup/download.h"
 #include "client/kvctl/cli/progress_line.h"
+#include "client/kvctl/cli/signals.h"
 #include "client/kvctl/files/owner_env.h"
 #include "client/kvctl/remote/store_queries.h"
 #include "server/ops/backup/restore.h"

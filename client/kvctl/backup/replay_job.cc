@@ -13,9 +13,12 @@
 #include "absl/time/clock.h"
 #include "base/owned_path.h"
 #include "client/kvctl/backup/restoring.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/exit_codes.h"
+#include "client/kvctl/cli/printing.h"
 #include "client/kvctl/cli/progress_line.h"
+#include "client/kvctl/cli/signals.h"
 #include "client/kvctl/files/owner_env.h"
-#include "client/kvctl/remote/session.h"
 #include "server/ops/backup/restore.h"
 #include "storage/disk/disk_error.h"
 

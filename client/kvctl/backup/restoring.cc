@@ -15,8 +15,12 @@
 #include "base/member_list.h"
 #include "base/owned_path.h"
 #include "base/text.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/exit_codes.h"
+#include "client/kvctl/cli/printing.h"
+#include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/files/owner_env.h"
-#include "client/kvctl/remote/session.h"
+#include "client/kvctl/output/output.h"
 #include "storage/etcd/directory.h"
 
 namespace kv::kvctl {

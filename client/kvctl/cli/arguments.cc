@@ -39,6 +39,15 @@ std::vector<Flag> WithHelp(std::vector<Flag> flags) {
   return flags;
 }
 
+Command UnsupportedEtcdctlCommand(std::string_view name) {
+  return {.name = name,
+          .hidden = true,
+          .unsupported =
+              CalledAsEtcd()
+                  ? "this etcdctl is kvd's kvctl; use etcd's own etcdctl, which works with kvd"
+                  : "use etcd's own etcdctl, which works with kvd"};
+}
+
 std::string FullName(const Arguments& arguments) {
   return std::string(ProgramName()) + (arguments.path.empty() ? "" : " " + arguments.path);
 }

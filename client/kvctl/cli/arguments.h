@@ -99,6 +99,9 @@ struct Command {
   std::string_view unsupported = {};
 };
 
+// Returns a hidden stub for an unsupported etcdctl command, which fails with an explanation.
+Command UnsupportedEtcdctlCommand(std::string_view name);
+
 // Where a flag's value came from. Later enumerators take precedence. kEnvironment covers both
 // environment variables and kvctl contexts (saved connection profiles).
 enum class Source { kDefault, kEnvironment, kCommandLine };
@@ -111,6 +114,7 @@ enum class Source { kDefault, kEnvironment, kCommandLine };
 //     Outcome ShowTree(const TreeArguments& arguments);
 class Arguments : public Globals {
  public:
+  const Command* root = nullptr;  // The command tree that `command` belongs to.
   const Command* command = nullptr;
   std::string path;                 // The full name of the command, such as "endpoint status".
   std::vector<std::string> rest;    // The positional arguments.

@@ -18,8 +18,12 @@
 #include "base/owned_path.h"
 #include "base/quoting.h"
 #include "base/yaml.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/exit_codes.h"
+#include "client/kvctl/cli/global_flags.h"
+#include "client/kvctl/cli/printing.h"
+#include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/files/owner_env.h"
-#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

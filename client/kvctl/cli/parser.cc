@@ -210,7 +210,7 @@ class Parser {
     // Subcommands inherit these settings. Disable CLI11's help flag and let it accept unknown
     // words, because kvctl prints its own help pages and errors.
     app_.fallthrough()->allow_extras()->require_subcommand(0, 1)->set_help_flag();
-    arguments_.command = &root;
+    arguments_.root = arguments_.command = &root;
     Define(app_, WithHelp(global));
     // CLI11 reads `-y=false` as `-y -=false`. Define a fake option `-=` that passes its value to
     // the previous flag.

@@ -6,7 +6,8 @@
 #include <algorithm>
 #include <atomic>
 
-#include "client/kvctl/remote/session.h"
+#include "client/kvctl/cli/signals.h"
+#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {

@@ -7,7 +7,8 @@
 #include <utility>
 
 #include "base/quoting.h"
-#include "client/kvctl/remote/session.h"
+#include "client/kvctl/cli/global_flags.h"
+#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {

@@ -4,6 +4,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "client/kvctl/cli/environment.h"
+
 namespace kv::kvctl {
 
 std::string_view ProgramName() {
@@ -14,6 +16,11 @@ std::string_view ProgramName() {
 bool Interactive() {
   static const bool both = isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
   return both && !CalledAsEtcd();
+}
+
+bool SupportsColour(int descriptor) {
+  return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
+         EnvironmentVariable("TERM") != "dumb" && !CalledAsEtcd();
 }
 
 bool OutputIsPiped() {

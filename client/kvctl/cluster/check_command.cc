@@ -12,8 +12,9 @@
 #include "base/url.h"
 #include "client/cpp/admin_methods.h"
 #include "client/cpp/watcher.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cli/periodic.h"
 #include "client/kvctl/cli/suggestions.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/survey.h"
 

@@ -7,8 +7,9 @@
 #include <vector>
 
 #include "base/quoting.h"
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {

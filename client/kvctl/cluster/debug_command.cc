@@ -15,7 +15,7 @@
 #include "base/owned_path.h"
 #include "base/version.h"
 #include "client/cpp/admin_methods.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/survey.h"
 
 namespace kv::kvctl {

@@ -3,8 +3,8 @@
 #include <chrono>
 #include <cstdio>
 
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/cli/suggestions.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {

@@ -4,8 +4,8 @@
 #include <chrono>
 
 #include "client/cpp/admin_methods.h"
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/cli/progress_line.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/survey.h"
 #include "proto/etcd/errors.h"

@@ -3,7 +3,7 @@
 #include <type_traits>
 
 #include "client/cpp/admin_methods.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"
 

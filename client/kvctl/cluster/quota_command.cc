@@ -5,7 +5,7 @@
 
 #include "base/byte_size.h"
 #include "client/cpp/admin_methods.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/single_key.h"
 #include "proto/quota_share.h"

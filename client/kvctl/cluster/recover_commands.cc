@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "client/cpp/admin_methods.h"
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/cli/suggestions.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/cluster/recovery_plan.h"
 #include "client/kvctl/output/table.h"
 #include "client/kvctl/remote/session.h"

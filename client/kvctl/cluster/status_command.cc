@@ -6,8 +6,8 @@
 #include <nlohmann/json.hpp>
 #include <set>
 
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/cli/suggestions.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/survey.h"
 

@@ -12,7 +12,7 @@
 #include <utility>
 
 #include "client/cpp/admin_methods.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/remote/survey.h"
 #include "proto/etcd/errors.h"

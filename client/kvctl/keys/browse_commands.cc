@@ -4,7 +4,7 @@
 #include <string>
 #include <utility>
 
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/output/tree.h"
 #include "client/kvctl/remote/key_changes.h"

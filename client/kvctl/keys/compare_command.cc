@@ -7,8 +7,9 @@
 #include <memory>
 #include <utility>
 
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/suggestions.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"

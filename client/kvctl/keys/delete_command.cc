@@ -9,14 +9,14 @@
 #include <vector>
 
 #include "client/cpp/backend.h"
-#include "client/kvctl/app/commands.h"
-#include "client/kvctl/backup/revert.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/delete_command.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/single_key.h"
 #include "client/kvctl/remote/store_queries.h"
+#include "client/kvctl/remote/undo.h"
 
 namespace kv::kvctl {
 namespace {

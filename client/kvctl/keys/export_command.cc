@@ -7,7 +7,7 @@
 #include <map>
 #include <optional>
 
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/output/config_tree.h"
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/output/json_lines.h"

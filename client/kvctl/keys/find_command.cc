@@ -8,7 +8,7 @@
 #include <string>
 
 #include "base/byte_size.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"

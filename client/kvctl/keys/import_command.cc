@@ -17,9 +17,10 @@
 
 #include "absl/cleanup/cleanup.h"
 #include "base/owned_path.h"
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/cli/progress_line.h"
+#include "client/kvctl/cli/signals.h"
 #include "client/kvctl/keys/bulk_writes.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/import_progress.h"
 #include "client/kvctl/keys/import_tree.h"
 #include "client/kvctl/keys/put_command.h"

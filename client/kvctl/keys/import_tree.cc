@@ -11,6 +11,7 @@
 
 #include "absl/strings/str_replace.h"
 #include "absl/time/clock.h"
+#include "client/kvctl/cli/signals.h"
 #include "client/kvctl/keys/bulk_writes.h"
 #include "client/kvctl/output/config_tree.h"
 #include "client/kvctl/output/go_text.h"

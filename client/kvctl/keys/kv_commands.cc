@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/quoting.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/kv_commands.h"
 #include "client/kvctl/output/readable.h"
 #include "client/kvctl/output/table.h"

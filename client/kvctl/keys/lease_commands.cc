@@ -4,7 +4,7 @@
 #include <future>
 
 #include "client/cpp/lease_keeper.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"
 #include "proto/etcd/errors.h"

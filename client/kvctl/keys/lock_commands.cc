@@ -13,7 +13,8 @@
 
 #include "absl/functional/function_ref.h"
 #include "client/cpp/backend.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cli/signals.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/program.h"
 #include "client/kvctl/keys/supervisor.h"
 #include "client/kvctl/remote/requests.h"

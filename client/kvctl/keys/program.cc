@@ -13,7 +13,8 @@
 
 #include "absl/cleanup/cleanup.h"
 #include "base/descriptor.h"
-#include "client/kvctl/remote/session.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/output/go_text.h"
 
 namespace kv::kvctl {
 namespace {

@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "absl/strings/match.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/put_command.h"
 #include "client/kvctl/keys/txn_syntax.h"
 #include "client/kvctl/remote/requests.h"

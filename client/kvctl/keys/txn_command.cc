@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <array>
 
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/delete_command.h"
 #include "client/kvctl/keys/txn_requests.h"
 #include "client/kvctl/keys/txn_syntax.h"

@@ -1,5 +1,6 @@
 #include "client/kvctl/keys/txn_requests.h"
 
+#include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/keys/delete_command.h"
 #include "client/kvctl/keys/kv_commands.h"
 #include "client/kvctl/keys/put_command.h"

@@ -9,7 +9,8 @@
 #include <thread>
 
 #include "client/cpp/watcher.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/cli/environment.h"
+#include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/program.h"
 #include "client/kvctl/keys/txn_syntax.h"
 #include "client/kvctl/keys/watch_reload.h"

@@ -13,8 +13,9 @@
 #include "base/owned_path.h"
 #include "base/secret_key.h"
 #include "base/x509/names.h"
+#include "client/kvctl/cli/exit_codes.h"
+#include "client/kvctl/cli/printing.h"
 #include "client/kvctl/files/owner_env.h"
-#include "client/kvctl/remote/session.h"
 #include "storage/disk/files.h"
 
 namespace kv::kvctl {

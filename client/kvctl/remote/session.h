@@ -1,10 +1,8 @@
-// Infrastructure shared by all commands: exit codes, output, signal handling, and the connection
-// settings from the global flags.
+// A command's connection to a cluster.
 #pragma once
 
 #include <kvd/client.h>
 
-#include <atomic>
 #include <functional>
 #include <future>
 #include <initializer_list>
@@ -12,7 +10,6 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <type_traits>
 #include <vector>
 
@@ -21,68 +18,13 @@
 #include "base/quoting.h"
 #include "client/cpp/rpc_client.h"
 #include "client/kvctl/cli/arguments.h"
+#include "client/kvctl/cli/exit_codes.h"
+#include "client/kvctl/cli/printing.h"
 #include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/output/output.h"
+#include "client/kvctl/remote/call_errors.h"
 
 namespace kv::kvctl {
-
-// The exit codes of etcdctl, plus 7 to 9, which only kvctl has.
-enum Exit : int {
-  kOk = 0,
-  kError = 1,
-  kBadConnection = 2,
-  kInvalidInput = 3,
-  kBadFeature = 4,
-  kNotHealthy = 5,
-  kInterrupted = 5,  // Interrupted by a signal, or the server closed a stream.
-  kInputOutput = 6,
-  kPartial = 7,  // An export or a debug bundle is incomplete.
-  kKeyNotFound = 8,
-  kConflict = 9,  // The condition of a write or a transaction was false.
-  kBadArguments = 128,
-};
-
-// The exit code for an unknown command or flag, or a flag with an invalid value.
-inline Exit ParseErrorCode() { return CalledAsEtcd() ? kError : kBadArguments; }
-
-const std::vector<Flag>& GlobalFlags();
-const Flag& GlobalFlag(std::string_view name);  // The flag must exist.
-// The --dest-… flags, which Session::ConnectWithDestFlags reads.
-const std::vector<Flag>& DestinationFlags();
-
-// The values are ANSI colour codes.
-enum class Colour { kNone = 0, kRed = 31, kGreen = 32, kYellow = 33 };
-
-// Writes to stdout. If Interactive(), it applies the colour and escapes control characters, because
-// keys and values are untrusted. main() flushes and reports write errors.
-void Print(std::string_view text, Colour colour = Colour::kNone);
-void ClearScreen();
-bool WantsJson(const Arguments& arguments);
-// Prints `text`, or with -w json, `fields` as one line of JSON (nothing if `fields` is empty).
-void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields);
-absl::Status FlushOutput();  // Fails if any write to stdout has failed.
-// Prints "Error: …" to stderr and returns `code`.
-int Fail(Exit code, std::string_view text);
-inline std::string Text(const absl::Status& status) { return std::string(Message(status)); }
-// Prints the message and chooses the exit code: 128 for InvalidArgument (wrong command line), 3 for
-// OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, 1 for everything else.
-int Fail(const absl::Status& status);
-void Warn(std::string_view text);
-// Calls `then` on a dedicated thread at the first SIGINT or SIGTERM, and ignores later signals.
-// Call it before starting any other thread, because threads inherit the signal mask.
-void OnInterrupt(std::function<void()> then);
-// Makes SIGINT and SIGTERM set the Interrupted() flag instead of terminating the process.
-void CatchInterrupts();
-bool Interrupted();
-const std::atomic<bool>& InterruptFlag();  // The variable that Interrupted() reads.
-// Calls `task` after each `period`, until the returned thread is destroyed.
-std::jthread RunEvery(absl::Duration period, std::function<void()> task);
-// Whether to use colours and progress bars on this descriptor. They require a capable terminal, and
-// are disabled by NO_COLOR and when running as etcdctl or etcdutl.
-bool SupportsColour(int descriptor);
-
-// Returns `otherwise` if the variable is not set or is empty.
-std::string EnvironmentVariable(const char* name, const std::string& otherwise = "");
 
 // The resolved settings for one command: output style, endpoints, TLS, credentials and timeouts. A
 // Session creates the RPC clients that use these settings.
@@ -189,42 +131,6 @@ class Session {
   // rpc() creates this client lazily, because OnInterrupt must run before gRPC starts threads.
   mutable std::shared_ptr<client::RpcClient> client_;
 };
-
-// Returns a user-facing message that explains why a call failed and what to do about it.
-std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
-                      const std::string& endpoint);
-template <typename Response>
-std::string ErrorText(const client::CallResult<Response>& answer) {
-  return ErrorText(answer.status, answer.outcome, answer.endpoint);
-}
-
-// Whether a quota's rate limit rejected a write. Bulk commands then back off and retry.
-bool IsRateLimited(const absl::Status& status);
-
-// Changes an error's code to Unknown, so that kvctl exits with 1 whatever code the server sent.
-inline absl::Status AsGeneralError(const absl::Status& status) {
-  return status.ok() ? status : absl::UnknownError(Text(status));
-}
-
-// Returns OK if the call succeeded, and otherwise its ErrorText as an error that exits with 1.
-template <typename Response>
-absl::Status StatusOf(const client::CallResult<Response>& answer) {
-  return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
-}
-
-// Returns the ErrorText, and adds the endpoint if the text does not name it.
-template <typename Response>
-std::string ErrorTextWithEndpoint(const client::CallResult<Response>& answer) {
-  std::string text = ErrorText(answer);
-  if (text.find(answer.endpoint) == std::string::npos) text += " (from " + answer.endpoint + ")";
-  return text;
-}
-
-// Prints why a call failed, and at which endpoint.
-template <typename Response>
-int Fail(const client::CallResult<Response>& answer) {
-  return Fail(kError, ErrorTextWithEndpoint(answer));
-}
 
 // Calls `ask` for all endpoints in parallel. The results are in the order of the endpoints.
 template <typename Ask, typename Result = std::invoke_result_t<Ask, const std::string&>>

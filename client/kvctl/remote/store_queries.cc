@@ -10,6 +10,7 @@
 
 #include "client/cpp/auth_methods.h"
 #include "client/cpp/watcher.h"
+#include "client/kvctl/cli/periodic.h"
 #include "client/kvctl/output/go_text.h"
 #include "client/kvctl/remote/session.h"
 

@@ -4,11 +4,12 @@
 #include <catch2/catch_test_macros.hpp>
 #include <set>
 
-#include "client/kvctl/app/commands.h"
 #include "client/kvctl/app/completion.h"
+#include "client/kvctl/app/root.h"
+#include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/parser.h"
+#include "client/kvctl/cli/printing.h"
 #include "client/kvctl/remote/requests.h"
-#include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
 namespace {

@@ -3,8 +3,6 @@
 // The changes since the target revision are read twice, once to plan and once to write, so memory
 // use does not depend on the number of keys. With --from-backup, the old values come from a backup
 // that is restored into a scratch directory.
-#include "client/kvctl/backup/revert.h"
-
 #include <fmt/format.h>
 
 #include <array>
@@ -17,13 +15,15 @@
 #include "base/quoting.h"
 #include "client/cpp/admin_methods.h"
 #include "client/cpp/backend.h"
-#include "client/kvctl/app/commands.h"
+#include "client/kvctl/backup/commands.h"
 #include "client/kvctl/backup/replay_job.h"
+#include "client/kvctl/cli/signals.h"
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/single_key.h"
 #include "client/kvctl/remote/store_queries.h"
+#include "client/kvctl/remote/undo.h"
 #include "proto/error_texts.h"
 #include "proto/etcd/errors.h"
 
@@ -487,12 +487,6 @@ Outcome RevertKeys(const RevertArguments& arguments) {
 }
 
 }  // namespace
-
-void PrintUndo(const Session& session, const RangeArguments& arguments, int64_t revision) {
-  if (!Interactive() || session.style().format != Format::kSimple) return;
-  Print(fmt::format("To undo: {} revert --rev {} {}\n", session.command_line(), revision,
-                    RangeAsArguments(arguments)));
-}
 
 Command RevertCommand() {
   return {.name = "revert",

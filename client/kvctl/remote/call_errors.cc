@@ -1,0 +1,31 @@
+#include "client/kvctl/remote/call_errors.h"
+
+#include <fmt/format.h>
+
+#include "absl/strings/match.h"
+#include "client/kvctl/cli/terminal.h"
+#include "proto/error_texts.h"
+
+namespace kv::kvctl {
+
+std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
+                      const std::string& endpoint) {
+  std::string text = Text(status);
+  if (outcome == client::WriteOutcome::kUnknown) {
+    text += " (" + endpoint + "; the write may have been applied, so check before you retry)";
+  } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
+    text += ". Check --endpoints, and that the members are running";
+  } else if (!CalledAsEtcd() && absl::StrContains(text, "database space exceeded")) {
+    // Keep the server's text, because scripts search for it.
+    text =
+        fmt::format("the store is full, so the write was rejected ({}); see `kvctl status`", text);
+  }
+  return text;
+}
+
+bool IsRateLimited(const absl::Status& status) {
+  return absl::IsResourceExhausted(status) &&
+         Text(status).find(kRateLimitText) != std::string::npos;
+}
+
+}  // namespace kv::kvctl

@@ -291,7 +291,6 @@ class RpcClient {
       const CallOptions& options);
 
  private:
-  class Endpoint;
   class Attempts;
 
   template <typename Response>

@@ -1,0 +1,70 @@
+#include "client/cpp/rpc_state.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/status.h"
+#include "base/text.h"
+#include "client/cpp/rpc_errors.h"
+#include "proto/etcd/errors.h"
+
+namespace kv::client {
+namespace {
+
+// The minimum interval for rereading the token file.
+constexpr auto kTokenRereadInterval = std::chrono::seconds(1);
+
+std::string RereadLine(const std::string& path, const std::string& old) {
+  const std::string line = WithoutLineEnd(Reread(path, ""));
+  return line.empty() ? old : line;
+}
+
+}  // namespace
+
+absl::Status CheckToken(const std::string& token) {
+  const auto bad = std::ranges::find_if(token, [](char c) { return c < ' ' || c > '~'; });
+  if (bad == token.end()) return absl::OkStatus();
+  return InvalidArgument(
+      "byte {} of the authentication token is {:#04x}; a token may contain only printable ASCII "
+      "characters and no line breaks",
+      bad - token.begin() + 1, static_cast<unsigned char>(*bad));
+}
+
+absl::Status RpcClient::State::StatusFrom(const grpc::Status& status) const {
+  const bool learner = status.error_message() == api::Error::kNotSupportedForLearner.text;
+  if (learner && endpoints.size() > 1) return absl::UnavailableError(status.error_message());
+  return ToStatus(status);
+}
+
+bool RpcClient::State::TokenIsStale(const std::string& text) const {
+  if (options.user.empty() && options.token_file.empty()) return false;
+  return text == api::Error::kInvalidAuthToken.text || text == api::Error::kAuthOldRevision.text ||
+         text == api::Error::kUserEmpty.text;
+}
+
+void RpcClient::State::ForgetToken(const std::string& rejected) {
+  std::lock_guard lock(mutex);
+  if (token == rejected && options.token.empty()) token.clear();
+  reread_token_at = {};
+  authentication_off = false;
+}
+
+std::string RpcClient::State::AddToken(grpc::ClientContext* context) {
+  std::lock_guard lock(mutex);
+  if (!options.token_file.empty() && Clock::now() >= reread_token_at) {
+    reread_token_at = Clock::now() + kTokenRereadInterval;
+    if (std::string now = RereadLine(options.token_file, token); CheckToken(now).ok()) {
+      token = std::move(now);
+    }
+  }
+  if (!token.empty()) context->AddMetadata("token", token);
+  return token;
+}
+
+std::string RpcClient::State::RereadPassword() {
+  std::lock_guard lock(mutex);
+  password = RereadLine(options.password_file, password);
+  return password;
+}
+
+}  // namespace kv::client

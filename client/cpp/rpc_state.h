@@ -1,0 +1,58 @@
+// What all calls and streams of an RpcClient share: the endpoints and the credentials.
+#pragma once
+
+#include <grpcpp/client_context.h>
+
+#include <atomic>
+#include <chrono>
+#include <condition_variable>
+#include <memory>
+#include <mutex>
+#include <string>
+#include <vector>
+
+#include "client/cpp/endpoint.h"
+#include "client/cpp/grpc_types.h"
+#include "client/cpp/rpc_client.h"
+
+namespace kv::client {
+
+// The pause after each round over all endpoints. It doubles from the minimum to the maximum.
+inline constexpr auto kBackoffMin = std::chrono::milliseconds(25);
+inline constexpr auto kBackoffMax = std::chrono::milliseconds(500);
+
+// Accepts only printable ASCII, because gRPC aborts the process on other bytes in a header.
+absl::Status CheckToken(const std::string& token);
+
+struct RpcClient::State {
+  Options options;
+  std::vector<std::unique_ptr<Endpoint>> endpoints;
+  std::atomic<size_t> current = 0;          // The endpoint that calls start with.
+  std::atomic<bool> has_succeeded = false;  // Whether any call has succeeded.
+
+  std::mutex mutex;  // Guards the fields below.
+  std::string token;
+  Clock::time_point reread_token_at;
+  std::string password;
+  bool authentication_off = false;  // A server reported that authentication is disabled.
+  size_t calls = 0;                 // The number of calls in flight.
+  std::condition_variable drained;
+
+  // Moves on to the next endpoint, unless another call already has.
+  void FailOverFrom(size_t endpoint) {
+    current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
+  }
+
+  // Converts a gRPC status. If there are other endpoints, "not supported for learner" becomes
+  // Unavailable, so that calls and streams fail over.
+  absl::Status StatusFrom(const grpc::Status& status) const;
+
+  bool TokenIsStale(const std::string& text) const;
+  // Clears the rejected token, unless another call has already replaced it.
+  void ForgetToken(const std::string& rejected);
+  // Adds the auth token, if there is one, to the metadata of `context`, and returns the token.
+  std::string AddToken(grpc::ClientContext* context);
+  std::string RereadPassword();
+};
+
+}  // namespace kv::client

@@ -11,6 +11,7 @@
 #include "client/kvctl/app/root.h"
 #include "client/kvctl/cli/arguments.h"
 #include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/suggestions.h"
@@ -57,7 +58,7 @@ int Run(std::vector<std::string> words) {
   if (!words.empty() && words[0] == "__complete") {
     return ShowCandidates({words.begin() + 1, words.end()});
   }
-  if (CalledAsEtcd()) MoveCommandToFront(Root(), GlobalFlags(), words);
+  if (Quirks().flags_before_command) MoveCommandToFront(Root(), GlobalFlags(), words);
   absl::StatusOr<Arguments> arguments = Parse(Root(), GlobalFlags(), words);
   if (!arguments.ok()) return Fail(ParseErrorCode(), Text(arguments.status()));
   // A command group such as `kvctl user` has nothing to run, so it prints its help too.
@@ -65,7 +66,7 @@ int Run(std::vector<std::string> words) {
     Print(Help(*arguments));
     return kOk;
   }
-  if (!CalledAsEtcd()) {
+  if (!Quirks().lenient_arguments) {
     if (const absl::Status used = CheckAllIsUsed(*arguments); !used.ok()) return Fail(used);
   }
   if (!arguments->command->offline) {

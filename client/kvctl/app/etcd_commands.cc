@@ -4,9 +4,9 @@
 #include "base/version.h"
 #include "client/kvctl/app/root.h"
 #include "client/kvctl/backup/commands.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/exit_codes.h"
 #include "client/kvctl/cli/printing.h"
-#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {

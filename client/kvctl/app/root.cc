@@ -4,7 +4,7 @@
 #include <string_view>
 
 #include "client/kvctl/backup/commands.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/provision/commands.h"
@@ -61,7 +61,7 @@ const Command& Root() {
     add("Other", {{CheckCommand(), CompareCommand(), UnsupportedEtcdctlCommand("make-mirror")},
                   UtilityCommands()});
     add("Users", {UserCommands()});
-    if (CalledAsEtcd()) return EtcdRoot(made);
+    if (Quirks().etcd_commands) return EtcdRoot(made);
     for (Command& command : made.children) {
       // Hide the commands that exist only so that scripts written for etcd keep working.
       if (command.name == "defrag" || command.name == "downgrade") command.hidden = true;

@@ -8,17 +8,17 @@
 #include "base/version.h"
 #include "client/kvctl/app/completion.h"
 #include "client/kvctl/app/root.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/exit_codes.h"
 #include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/parser.h"
 #include "client/kvctl/cli/printing.h"
-#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {
 
 Outcome PrintVersion(const Arguments& arguments) {
-  if (CalledAsEtcd()) {
+  if (Quirks().etcd_commands) {
     Print(fmt::format("{} version: {}\nAPI version: {}\n", ProgramName(), api::kApiVersion,
                       api::kApiMinorVersion));
     return kOk;
@@ -89,7 +89,7 @@ std::vector<Command> UtilityCommands() {
        .run = PrintCompletion},
       {.name = "help",
        .summary = "Show help for a command",
-       .arguments = CalledAsEtcd() ? "[command]" : "[command]...",
+       .arguments = Quirks().etcd_commands ? "[command]" : "[command]...",
        .run = ShowHelp},
       {.name = "options",
        .summary = "List the flags that all commands accept",

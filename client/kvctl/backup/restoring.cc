@@ -16,9 +16,9 @@
 #include "base/owned_path.h"
 #include "base/text.h"
 #include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/exit_codes.h"
 #include "client/kvctl/cli/printing.h"
-#include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/files/owner_env.h"
 #include "client/kvctl/output/output.h"
 #include "storage/etcd/directory.h"
@@ -30,7 +30,7 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& argume
                                                   RestoreSource source) {
   const bool is_live_import = source == RestoreSource::kRunningEtcd;
   const bool keeps_revisions =
-      is_live_import || (CalledAsEtcd() && source != RestoreSource::kBackup);
+      is_live_import || (Quirks().restore_keeps_revisions && source != RestoreSource::kBackup);
   const int64_t bump =
       arguments.bump_revision.value_or(keeps_revisions ? 0 : int64_t{kRevisionBump});
   const bool marks_compacted = arguments.mark_compacted.value_or(bump > 0);
@@ -52,11 +52,12 @@ absl::StatusOr<RestoreOptions> RestoreOptionsFrom(const RestoreArguments& argume
 // Returns --data-dir, or else the directory that kvd would use by default.
 std::string DataDirOf(const RestoreArguments& arguments) {
   std::string data_dir = arguments.data_dir;
-  if (data_dir.empty() && !arguments.name && !CalledAsEtcd()) {
+  if (data_dir.empty() && !arguments.name && !Quirks().etcd_variables) {
     data_dir = EnvironmentVariable("KVD_DATA_DIR");
   }
   if (data_dir.empty()) {
-    data_dir = arguments.name.value_or("default") + (CalledAsEtcd() ? ".etcd" : ".kvd");
+    data_dir =
+        arguments.name.value_or("default") + (Quirks().restore_uses_etcd_layout ? ".etcd" : ".kvd");
   }
   return std::string(WithoutTrailingSlashes(data_dir));
 }
@@ -99,7 +100,8 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
   }
   const auto exists = [](const std::string& path) { return access(path.c_str(), F_OK) == 0; };
   const std::string configured_dir = DataDirOf(arguments);
-  const std::string data_dir = ResolveDataDirectory(configured_dir, CalledAsEtcd(), exists);
+  const std::string data_dir =
+      ResolveDataDirectory(configured_dir, Quirks().restore_uses_etcd_layout, exists);
   // In etcd's layout, kvd's files go into a subdirectory. If that is new, check the outer
   // directory.
   if (data_dir != configured_dir && !exists(data_dir)) {
@@ -134,7 +136,7 @@ Outcome RunRestore(const RestoreArguments& arguments, RestoreSource source,
       "Restored {} keys at revision {} of {} into {}; the next revision will be {}{}.\n",
       header.keys, header.revision, OriginOf(header.cluster_id), configured_dir, next,
       options.from_clock ? " or higher, depending on when the cluster starts" : "");
-  if (CalledAsEtcd()) {  // etcdutl prints nothing on standard output.
+  if (Quirks().etcd_output) {  // etcdutl prints nothing on standard output.
     std::fputs(text.c_str(), stderr);
     return kOk;
   }

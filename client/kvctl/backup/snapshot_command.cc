@@ -18,6 +18,7 @@
 #include "client/kvctl/backup/live_import.h"
 #include "client/kvctl/backup/restoring.h"
 #include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/progress_line.h"
 #include "client/kvctl/cli/signals.h"
 #include "client/kvctl/files/owner_env.h"
@@ -200,7 +201,8 @@ Outcome RestoreSnapshot(const SnapshotRestoreArguments& given) {
     return InvalidArgument("snapshot restore requires exactly one argument");
   }
   if (!arguments.wal_dir.empty()) Warn("--wal-dir is ignored: kvd keeps its log in --data-dir");
-  if (CalledAsEtcd() && !arguments.follow && arguments.initial_cluster.empty()) {
+  if (Quirks().restore_assumes_one_member && !arguments.follow &&
+      arguments.initial_cluster.empty()) {
     // Use etcdutl's default, which is a single-member cluster.
     arguments.initial_cluster = "default=http://localhost:2380";
   }

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/byte_size.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 
 namespace kv::kvctl {
 namespace {
@@ -43,7 +43,7 @@ Command UnsupportedEtcdctlCommand(std::string_view name) {
   return {.name = name,
           .hidden = true,
           .unsupported =
-              CalledAsEtcd()
+              Quirks().etcd_commands
                   ? "this etcdctl is kvd's kvctl; use etcd's own etcdctl, which works with kvd"
                   : "use etcd's own etcdctl, which works with kvd"};
 }
@@ -93,7 +93,7 @@ absl::Status Flag::Check(const std::string& text, std::string_view source,
   };
   if (type == cli::Type::kBool && !ParseBool(text)) return use("true or false");
   if (type == cli::Type::kInt && !ParseInt(text)) {
-    if (!name.ends_with("-bytes") || CalledAsEtcd()) return use("a whole number");
+    if (!name.ends_with("-bytes") || Quirks().plain_numbers) return use("a whole number");
     if (!ParseBytes(text)) return use("a size, for example 500, 10k or 2Mi");
   }
   if (type != cli::Type::kDuration || ParseDuration(text)) return absl::OkStatus();

@@ -19,10 +19,10 @@
 #include "base/quoting.h"
 #include "base/yaml.h"
 #include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/exit_codes.h"
 #include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/printing.h"
-#include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/files/owner_env.h"
 
 namespace kv::kvctl {
@@ -355,7 +355,7 @@ bool IsConnectionFlag(std::string_view name) {
 }
 
 absl::StatusOr<NamedContext> ChooseCluster(const Variables& environment, Arguments& arguments) {
-  if (CalledAsEtcd()) {
+  if (Quirks().no_contexts) {
     if (arguments.context.empty()) return NamedContext();
     return InvalidArgument("etcdctl does not support contexts; use kvctl or --endpoints");
   }

@@ -4,8 +4,8 @@
 #include <vector>
 
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/global_flags.h"
-#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 
@@ -23,7 +23,7 @@ absl::Status AddKvctlVariables(Arguments& arguments,
   for (const Flag& flag : GlobalFlags()) {
     // Ignore the ETCDCTL_ variables for --context and --yes, since etcdctl has no such flags. When
     // running as kvctl, also ignore those for connection flags: ChooseCluster applies them later.
-    if ((IsConnectionFlag(flag.name) && !CalledAsEtcd()) || flag.name == "context" ||
+    if ((IsConnectionFlag(flag.name) && !Quirks().etcd_variables) || flag.name == "context" ||
         flag.name == "yes") {
       environment.erase(EnvVariableName("ETCDCTL", flag.name));
     }
@@ -31,7 +31,7 @@ absl::Status AddKvctlVariables(Arguments& arguments,
   absl::Status status;
   // KVCTL_ variables are applied last, so they override ETCDCTL_ variables.
   for (const std::string_view prefix : {"ETCDCTL", "KVCTL"}) {
-    if (prefix == "KVCTL" && CalledAsEtcd()) break;
+    if (prefix == "KVCTL" && Quirks().etcd_variables) break;
     status.Update(
         AddEnvironment(*arguments.root, GlobalFlags(), environment, prefix, arguments, warnings));
   }

@@ -5,7 +5,7 @@
 
 #include "absl/status/status.h"
 #include "base/status.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 
 namespace kv::kvctl {
 
@@ -26,7 +26,7 @@ enum Exit : int {
 };
 
 // The exit code for an unknown command or flag, or a flag with an invalid value.
-inline Exit ParseErrorCode() { return CalledAsEtcd() ? kError : kBadArguments; }
+inline Exit ParseErrorCode() { return Quirks().etcd_exit_codes ? kError : kBadArguments; }
 
 // Changes an error's code to Unknown, so that kvctl exits with 1 whatever code the server sent.
 inline absl::Status AsGeneralError(const absl::Status& status) {

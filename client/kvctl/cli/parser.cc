@@ -11,7 +11,7 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 
 namespace kv::kvctl {
 namespace {
@@ -137,7 +137,9 @@ absl::Status UnknownCommand(const Arguments& arguments, const std::string& word)
     if (std::ranges::count(command.suggested_for, word) > 0) suggestions = {command.name};
   }
   for (const auto& [guess, equivalent] : kGuessedCommands) {
-    if (guess == word && arguments.path.empty() && !CalledAsEtcd()) suggestions = {equivalent};
+    if (guess == word && arguments.path.empty() && !Quirks().terse_errors) {
+      suggestions = {equivalent};
+    }
   }
   if (suggestions.empty()) suggestions = SimilarNames(all, word);
   std::string help;
@@ -179,7 +181,7 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
   const std::string flag = word.substr(0, word.find('='));
   if (!word.starts_with("--")) {
     // Go programs such as consul take long flags with a single dash.
-    if (const auto meant = FlagMeantBy("-" + flag, all); meant && !CalledAsEtcd()) {
+    if (const auto meant = FlagMeantBy("-" + flag, all); meant && !Quirks().terse_errors) {
       return InvalidArgument("unknown flag: {}; did you mean --{}?", flag, *meant);
     }
     return InvalidArgument(
@@ -192,7 +194,9 @@ absl::Status UnknownFlag(const Arguments& arguments, const std::vector<Flag>& gl
     return InvalidArgument("unknown flag: {}; put it after `{}`", flag, FullName(arguments));
   }
   std::vector<std::string_view> suggestions = SimilarNames(all, flag.substr(2));
-  if (const auto meant = FlagMeantBy(flag, all); meant && !CalledAsEtcd()) suggestions = {*meant};
+  if (const auto meant = FlagMeantBy(flag, all); meant && !Quirks().terse_errors) {
+    suggestions = {*meant};
+  }
   if (!suggestions.empty()) {
     return InvalidArgument("unknown flag: {}; did you mean --{}?", flag,
                            fmt::join(suggestions, " or --"));
@@ -313,7 +317,7 @@ class Parser {
     }
     std::string names = fmt::format("--{}", flag.name);
     if (flag.letter != 0) names += fmt::format(",-{}", flag.letter);
-    if (flag.name == "write-out" && !CalledAsEtcd()) names += ",-o";  // As in kubectl.
+    if (flag.name == "write-out" && !Quirks().etcd_commands) names += ",-o";  // As in kubectl.
     CLI::Option* option =
         flag.type == cli::Type::kBool ? app.add_flag(names) : app.add_option(names);
     option->trigger_on_parse()->each([this, flag](const std::string& value) {
@@ -327,12 +331,12 @@ class Parser {
   void SetFlag(const Flag& flag, const std::string& value) {
     error_.Update(flag.Check(value, fmt::format("\"--{}\"", flag.name), "argument"));
     const bool is_number = flag.type == cli::Type::kInt || flag.type == cli::Type::kDuration;
-    if (is_number && value.find('-') != value.npos && !CalledAsEtcd()) {
+    if (is_number && value.find('-') != value.npos && !Quirks().lenient_arguments) {
       error_.Update(InvalidArgument("--{} must not be negative", flag.name));
     }
     const bool appends = flag.type == cli::Type::kList && arguments_.Given(flag.field);
     const bool is_own = std::holds_alternative<std::string_view>(flag.field);
-    if (is_own && !appends && !CalledAsEtcd() && arguments_.Given(flag.field) &&
+    if (is_own && !appends && !Quirks().lenient_arguments && arguments_.Given(flag.field) &&
         arguments_.TextOf(flag.field) != value) {
       error_.Update(InvalidArgument("--{} is given twice, but takes only one value", flag.name));
     }

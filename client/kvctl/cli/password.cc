@@ -14,7 +14,7 @@
 #include "base/secret_key.h"
 #include "base/status.h"
 #include "base/text.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 
 namespace kv::kvctl {
 namespace {
@@ -72,7 +72,7 @@ void DisableCoreFiles() { prctl(PR_SET_DUMPABLE, 0); }
 
 std::optional<std::string> AskPassword(const std::string& prompt) {
   std::string password;
-  if (CalledAsEtcd() && isatty(STDIN_FILENO) == 0) {  // Scripts pipe the password into etcdctl.
+  if (Quirks().stdin_is_always_read && isatty(STDIN_FILENO) == 0) {
     std::puts(prompt.c_str());
     for (char c = 0; read(STDIN_FILENO, &c, 1) == 1 && c != '\n';) password += c;
     return password.empty() ? std::nullopt : std::optional(WithoutLineEnd(password));

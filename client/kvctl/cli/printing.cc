@@ -8,6 +8,7 @@
 #include <cstdio>
 
 #include "base/quoting.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/progress_line.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/cli/terminal.h"
@@ -50,7 +51,7 @@ void ClearScreen() { WriteOutput("\033[H\033[2J"); }
 
 bool WantsJson(const Arguments& arguments) {
   // The real etcdctl ignores --write-out in the commands that call this, so imitate it.
-  return arguments.write_out == "json" && !CalledAsEtcd();
+  return arguments.write_out == "json" && !Quirks().etcd_output;
 }
 
 void PrintResult(const Arguments& arguments, std::string_view text, const JsonFields& fields) {
@@ -67,7 +68,8 @@ absl::Status FlushOutput() {
 int Fail(Exit code, std::string_view text) {
   PrintLabelled("Error:", Colour::kRed, text);
   // etcdctl authenticates while connecting, so it reports bad credentials as a connection error.
-  return CalledAsEtcd() && text.starts_with(api::Error::kAuthFailed.text) ? kBadConnection : code;
+  return Quirks().etcd_exit_codes && text.starts_with(api::Error::kAuthFailed.text) ? kBadConnection
+                                                                                    : code;
 }
 
 int Fail(const absl::Status& status) {

@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "base/quoting.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/global_flags.h"
-#include "client/kvctl/cli/terminal.h"
 
 namespace kv::kvctl {
 namespace {
@@ -76,7 +76,7 @@ ClusterFlags ClusterFlagsOf(const Arguments& arguments, const std::string& conte
     bool wanted =
         IsServerFlag(flag.name) ? arguments.Given(flag.field) : arguments.OnCommandLine(flag.field);
     // etcdctl ignores contexts, so kvctl might not choose the same default endpoint.
-    if (flag.name == "endpoints" && CalledAsEtcd()) wanted = arguments.discovery_srv.empty();
+    if (flag.name == "endpoints" && Quirks().no_contexts) wanted = arguments.discovery_srv.empty();
     if (!wanted || std::ranges::count(kLeftOut, flag.name) > 0) continue;
     const std::string value = arguments.TextOf(flag.field);
     if (flag.name == "password-command" && HasText(value, password)) continue;

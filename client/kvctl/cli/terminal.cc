@@ -5,22 +5,18 @@
 #include <unistd.h>
 
 #include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 
 namespace kv::kvctl {
 
-std::string_view ProgramName() {
-  const std::string_view name = program_invocation_short_name;
-  return name == "etcdctl" || name == "etcdutl" ? name : "kvctl";
-}
-
 bool Interactive() {
   static const bool both = isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
-  return both && !CalledAsEtcd();
+  return both && !Quirks().ignores_terminal;
 }
 
 bool SupportsColour(int descriptor) {
   return isatty(descriptor) != 0 && EnvironmentVariable("NO_COLOR").empty() &&
-         EnvironmentVariable("TERM") != "dumb" && !CalledAsEtcd();
+         EnvironmentVariable("TERM") != "dumb" && !Quirks().ignores_terminal;
 }
 
 bool OutputIsPiped() {

@@ -1,14 +1,9 @@
-// Detects the name that kvctl was invoked under, and whether it is attached to a terminal.
+// Detects whether kvctl is attached to a terminal, and what that terminal can do.
 #pragma once
 
 #include <cstddef>
-#include <string_view>
 
 namespace kv::kvctl {
-
-// Returns "etcdctl" or "etcdutl" if the program was called by that name, and otherwise "kvctl".
-std::string_view ProgramName();
-inline bool CalledAsEtcd() { return ProgramName() != "kvctl"; }
 
 // Whether the program was invoked as kvctl with both stdin and stdout on a terminal. Only then may
 // it prompt the user or deviate from etcdctl's output.

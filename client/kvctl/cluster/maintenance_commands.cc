@@ -4,6 +4,7 @@
 #include <chrono>
 
 #include "client/cpp/admin_methods.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/progress_line.h"
 #include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
@@ -227,7 +228,7 @@ Outcome MoveLeader(const Arguments& arguments) {
     leader = status.response.leader();
     const bool is_leader = status.response.header().member_id() == leader;
     // kvctl falls back to a follower, which kvd allows, whereas etcdctl insists on the leader.
-    if (is_leader || !CalledAsEtcd()) chosen = std::move(member);
+    if (is_leader || !Quirks().move_leader_needs_leader) chosen = std::move(member);
     if (is_leader) break;
   }
   pb::MoveLeaderRequest request;
@@ -240,7 +241,7 @@ Outcome MoveLeader(const Arguments& arguments) {
                            fmt::join(session.options().endpoints, " "));
   }
   if (!answer.ok()) return Fail(answer);
-  if (CalledAsEtcd() && session.style().format == Format::kJson) {
+  if (Quirks().etcd_output && session.style().format == Format::kJson) {
     Print(GoJson(answer.response) + "\n");
     return kOk;
   }

@@ -3,6 +3,7 @@
 #include <type_traits>
 
 #include "client/cpp/admin_methods.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"
@@ -88,7 +89,8 @@ std::string AddedText(const std::string& name, const pb::MemberAddResponse& resp
       "{6}_INITIAL_CLUSTER=\"{4}\"\n{6}_INITIAL_ADVERTISE_PEER_URLS=\"{5}\"\n"
       "{6}_INITIAL_CLUSTER_STATE=\"existing\"\n",
       added.id(), added.islearner() ? " as learner" : "", response.header().cluster_id(), name,
-      fmt::join(cluster, ","), fmt::join(added.peerurls(), ","), CalledAsEtcd() ? "ETCD" : "KVD");
+      fmt::join(cluster, ","), fmt::join(added.peerurls(), ","),
+      Quirks().etcd_variables ? "ETCD" : "KVD");
 }
 
 struct MemberAddArguments : PeerUrlArguments {

@@ -9,6 +9,7 @@
 #include "base/principal.h"
 #include "base/text.h"
 #include "client/cpp/auth_methods.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/requests.h"
@@ -90,7 +91,7 @@ struct PasswordArguments : Arguments {
 
 absl::Status CheckNewPassword(std::string_view password) {
   const char* const flaw = FlawOfNewPassword(password);
-  if (flaw == nullptr || CalledAsEtcd()) return absl::OkStatus();
+  if (flaw == nullptr || Quirks().lenient_passwords) return absl::OkStatus();
   return InvalidArgument(
       "the new password {}; give it as a single line of UTF-8 without a byte order mark", flaw);
 }
@@ -99,7 +100,7 @@ absl::Status CheckNewPassword(std::string_view password) {
 std::string PasswordFromInput() {
   constexpr size_t kInputBytesMax = 4096;
   std::string text;
-  if (CalledAsEtcd() || isatty(STDIN_FILENO) != 0) {
+  if (Quirks().lenient_passwords || isatty(STDIN_FILENO) != 0) {
     std::getline(std::cin, text);
   } else {
     text.resize(kInputBytesMax);
@@ -254,7 +255,8 @@ Outcome CreateUser(const UserAddArguments& arguments) {
     return InvalidArgument(
         "--prefix is empty; specify the user's key prefix, such as --prefix /shop/");
   }
-  if (arguments.no_password && !arguments.new_user_password.empty() && !CalledAsEtcd()) {
+  if (arguments.no_password && !arguments.new_user_password.empty() &&
+      !Quirks().lenient_arguments) {
     return InvalidArgument("--no-password cannot be combined with --new-user-password");
   }
   const std::string& word = arguments.rest[0];

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "client/cpp/backend.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/delete_command.h"
 #include "client/kvctl/remote/pages.h"
@@ -118,7 +119,7 @@ Outcome DeleteKeys(const DeleteCommandArguments& arguments) {
     PrintUndo(session, arguments, undo_revision);
   }
   // If a single key was not found, the user may have forgotten --prefix.
-  if (!CalledAsEtcd() && answer.ok() && answer.response.deleted() == 0 &&
+  if (!Quirks().terse_errors && answer.ok() && answer.response.deleted() == 0 &&
       request.range_end().empty()) {
     if (const std::string hint = PrefixHint(session, request.key()); !hint.empty()) {
       Warn(fmt::format("key {} not found. {}", GoQuoted(request.key()), hint));
@@ -207,7 +208,7 @@ Command DeleteCommand() {
               "  kvctl del /tmp/ --prefix --dry-run\n"
               "  kvctl del /tmp/ --prefix --prev-kv\n"
               "  kvctl del a b --range",
-          .run = CalledAsEtcd() ? Handler(DeleteKeys) : Handler(DeleteAsKvctl),
+          .run = Quirks().basic_key_commands ? Handler(DeleteKeys) : Handler(DeleteAsKvctl),
           .suggested_for = {"delete", "rm", "remove"}};
 }
 

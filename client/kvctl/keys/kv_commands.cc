@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/quoting.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/kv_commands.h"
 #include "client/kvctl/output/readable.h"
@@ -114,15 +115,15 @@ Outcome GetKeys(const GetCommandArguments& arguments) {
   const std::vector<std::string>& words = arguments.rest;
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   Style& style = session.style();
-  if (CalledAsEtcd() && request.count_only() && style.format != Format::kFields) {
+  if (Quirks().count_needs_fields && request.count_only() && style.format != Format::kFields) {
     return InvalidArgument("--count-only is only for `--write-out=fields`");
   }
   RETURN_IF_ERROR(SetGetStyle(arguments, style));
-  if (CalledAsEtcd()) RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
+  if (Quirks().etcd_output) RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   const auto answer =
       arguments.stream ? RangeAsStream(session, request) : session.Call(client::kRange, request);
   if (!answer.ok()) return Fail(answer);
-  if (CalledAsEtcd()) {
+  if (Quirks().etcd_output) {
     Print(*Show(answer.response, style));
     return kOk;
   }
@@ -193,7 +194,8 @@ Outcome CompactHistory(const CompactionArguments& arguments) {
 absl::StatusOr<pb::RangeRequest> GetRequestFrom(const GetArguments& arguments) {
   ASSIGN_OR_RETURN(pb::RangeRequest request, RangeRequestFrom(arguments));
   const std::vector<std::string>& words = arguments.rest;
-  if (!CalledAsEtcd() && words.size() == 2 && !words[1].empty() && words[1] < words[0]) {
+  if (!Quirks().lenient_arguments && words.size() == 2 && !words[1].empty() &&
+      words[1] < words[0]) {
     return InvalidArgument(
         "two arguments select a range, but {} sorts before {}; to read two keys, run get twice",
         GoQuoted(words[1]), GoQuoted(words[0]));
@@ -219,7 +221,7 @@ std::vector<Command> KvCommands() {
       {.name = "get",
        .summary = "Get the value of a key, or a range of keys and their values",
        .arguments = "<key> [range_end]",
-       .text = CalledAsEtcd() ? kEtcdctlGetText : kGetText,
+       .text = Quirks().basic_key_commands ? kEtcdctlGetText : kGetText,
        .run = GetKeys},
       DeleteCommand(),
       {.name = "ttl",

@@ -13,6 +13,7 @@
 
 #include "absl/functional/function_ref.h"
 #include "client/cpp/backend.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/signals.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/program.h"
@@ -149,7 +150,7 @@ absl::StatusOr<LockQueue> ReadLockQueue(const kvd::Client& store, const std::str
 // Acquires the lock. kvctl also says why it has to wait, or why it has given up.
 absl::StatusOr<kvd::Lock> AcquireAndExplain(const kvd::Client& store, const std::string& name,
                                             const kvd::LockOptions& options) {
-  if (!CalledAsEtcd() && options.wait > absl::ZeroDuration()) {
+  if (!Quirks().terse_errors && options.wait > absl::ZeroDuration()) {
     ASSIGN_OR_RETURN(const LockQueue queue, ReadLockQueue(store, name));
     // Waiting for another holder is normal, so only a person is told about it.
     if (queue.has_stranger || (!queue.text.empty() && isatty(STDERR_FILENO) != 0)) {
@@ -175,7 +176,7 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(pb::RangeResponse()));
   std::optional<Supervisor> supervisor;
-  if (program.words.empty() || CalledAsEtcd()) {  // etcdctl never signals its program.
+  if (program.words.empty() || Quirks().lock_never_signals) {
     options.stop = StopOnSignals();
   } else {
     std::stop_source stop;
@@ -292,7 +293,7 @@ Outcome HoldLock(const LockArguments& arguments) {
   }
   if (arguments.holder) return ShowHolder(arguments);
   ASSIGN_OR_RETURN(const int64_t ttl, ParseTtlSeconds(arguments.ttl));
-  if (ttl < 0 && !CalledAsEtcd()) return InvalidArgument("--ttl must not be negative");
+  if (ttl < 0 && !Quirks().lenient_arguments) return InvalidArgument("--ttl must not be negative");
   const absl::Duration wait = has_timeout ? arguments.timeout : absl::InfiniteDuration();
   if (arguments.rest.size() > 1) RETURN_IF_ERROR(CheckProgram(arguments.rest[1]));
   return AcquireAndHold(arguments, {.ttl = absl::Seconds(ttl), .wait = wait}, "session expired",

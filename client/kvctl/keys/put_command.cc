@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "absl/strings/match.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/put_command.h"
 #include "client/kvctl/keys/txn_syntax.h"
@@ -24,7 +25,7 @@ namespace {
 // Returns the exit code, or nullopt if nothing was written and the caller should use the etcd API.
 std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& put,
                                 const PutExtras& extras) {
-  if (CalledAsEtcd() || put.prev_kv() || put.ignore_value()) return std::nullopt;
+  if (Quirks().basic_key_commands || put.prev_kv() || put.ignore_value()) return std::nullopt;
   if (!extras.ttl_seconds) return std::nullopt;
   kvd::v1::PutWithTtlRequest request;
   request.set_key(put.key());
@@ -89,9 +90,9 @@ int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras&
   if (!lease.ok()) {
     return Fail(kError,
                 "cannot grant a lease, so the key was not written: " +
-                    (CalledAsEtcd() ? Text(lease.status)
-                                    : ErrorText(lease.status, client::WriteOutcome::kNotDone,
-                                                lease.endpoint)));
+                    (Quirks().terse_errors ? Text(lease.status)
+                                           : ErrorText(lease.status, client::WriteOutcome::kNotDone,
+                                                       lease.endpoint)));
   }
   put.set_lease(lease.response.id());
   const PutResult result = SendEtcdPut(session, put, extras);
@@ -107,9 +108,9 @@ int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras&
 absl::StatusOr<std::string> ValueFromStdin() {
   // Don't block on standard input if the user has simply forgotten the value.
   std::string value;
-  if (CalledAsEtcd() || isatty(STDIN_FILENO) == 0) {
+  if (Quirks().stdin_is_always_read || isatty(STDIN_FILENO) == 0) {
     for (int c = 0; (c = getchar_unlocked()) != EOF;) {
-      if (value.size() == kInputBytesMax && !CalledAsEtcd()) {
+      if (value.size() == kInputBytesMax && !Quirks().lenient_input) {
         return OutOfRange("the value on standard input is larger than {} MiB",
                           kInputBytesMax >> 20);
       }
@@ -118,7 +119,7 @@ absl::StatusOr<std::string> ValueFromStdin() {
     if (std::ferror(stdin) != 0) return absl::ErrnoToStatus(errno, "cannot read standard input");
   }
   if (!value.empty()) return value;
-  if (CalledAsEtcd()) {
+  if (Quirks().terse_errors) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
   }
   return InvalidArgument(
@@ -197,7 +198,7 @@ Command PutCommand() {
           "value that\nbegins with a dash.",
       .run = PutAsEtcdctl,
       .suggested_for = {"set"}};
-  if (CalledAsEtcd()) return put;
+  if (Quirks().basic_key_commands) return put;
   put.run = PutKey;
   put.text =
       "Reads the value from standard input if it is not given. Put `--` before a key or\n"

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <array>
 
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/delete_command.h"
 #include "client/kvctl/keys/txn_requests.h"
@@ -39,13 +40,14 @@ absl::Status AddTxnLine(const std::string& line, size_t section, const Style& st
         "transaction");
   }
   if (section == 0) {
-    if (!CalledAsEtcd() && !LooksLikeCompare(line) && ParseOperation(line, style, true).ok()) {
+    if (!Quirks().lenient_input && !LooksLikeCompare(line) &&
+        ParseOperation(line, style, true).ok()) {
       return OutOfRange("an empty line must come before the requests, even without comparisons");
     }
     ASSIGN_OR_RETURN(input.compares.emplace_back(), ParseCompare(line));
     return absl::OkStatus();
   }
-  if (section == 2 && input.compares.empty() && !CalledAsEtcd()) {
+  if (section == 2 && input.compares.empty() && !Quirks().lenient_input) {
     return OutOfRange(
         "this failure request would never run, because there are no comparisons; is there an "
         "extra empty line before it?");
@@ -57,7 +59,7 @@ absl::Status AddTxnLine(const std::string& line, size_t section, const Style& st
 
 absl::StatusOr<TxnInput> ReadTxn(const TxnArguments& arguments, const Style& style) {
   // A person at a terminal ends the input with the third section. Other input is read to its end.
-  const bool reads_all = !CalledAsEtcd() && isatty(STDIN_FILENO) == 0;
+  const bool reads_all = !Quirks().lenient_input && isatty(STDIN_FILENO) == 0;
   InputLines lines;
   TxnInput input;
   size_t section = 0;
@@ -158,7 +160,7 @@ int FailBranch(const TxnBranch& branch, const pb::TxnResponse& nested) {
 // Like Show, but follows the output flags of each get.
 std::string TxnOutput(const pb::TxnResponse& response, const TxnBranch& branch,
                       const Style& style) {
-  if (CalledAsEtcd() || style.format != Format::kSimple ||
+  if (Quirks().etcd_output || style.format != Format::kSimple ||
       response.responses_size() != std::ssize(branch)) {
     return *Show(response, style);
   }
@@ -226,7 +228,7 @@ Outcome Txn(const TxnArguments& arguments) {
   }
   RevokeTxnLeases(session, response.succeeded() ? input.failure : input.success);
   Print(TxnOutput(response, taken, session.style()));
-  return response.succeeded() || CalledAsEtcd() ? kOk : kConflict;
+  return response.succeeded() || Quirks().etcd_exit_codes ? kOk : kConflict;
 }
 
 }  // namespace

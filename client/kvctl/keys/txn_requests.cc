@@ -1,5 +1,6 @@
 #include "client/kvctl/keys/txn_requests.h"
 
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/keys/delete_command.h"
 #include "client/kvctl/keys/kv_commands.h"
@@ -11,7 +12,7 @@ namespace kv::kvctl {
 namespace {
 
 Command TxnLineCommands() {
-  if (CalledAsEtcd()) {
+  if (Quirks().basic_key_commands) {
     return {.name = "txn",
             .children = {{.name = "put", .flags = PutArguments().flags},
                          {.name = "get", .flags = GetArguments().flags},
@@ -43,7 +44,7 @@ absl::Status FillPut(TxnOperation& op) {
 absl::Status FillGet(TxnOperation& op) {
   const auto get = op.arguments.As<GetCommandArguments>();
   ASSIGN_OR_RETURN(*op.request.mutable_request_range(), GetRequestFrom(get));
-  if (CalledAsEtcd()) return absl::OkStatus();
+  if (Quirks().basic_key_commands) return absl::OkStatus();
   return get.stream ? NotInTxn("stream") : SetGetStyle(get, op.style);
 }
 
@@ -52,7 +53,7 @@ absl::Status FillDelete(TxnOperation& op) {
   if (del.dry_run) return NotInTxn("dry-run");
   if (del.in_parts) return NotInTxn("in-parts");
   ASSIGN_OR_RETURN(*op.request.mutable_request_delete_range(),
-                   CalledAsEtcd() ? DeleteRequestFrom(del) : GuardedDeleteFrom(del));
+                   Quirks().basic_key_commands ? DeleteRequestFrom(del) : GuardedDeleteFrom(del));
   op.if_mod_revision = del.if_mod_revision;
   return absl::OkStatus();
 }

@@ -10,6 +10,7 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
 #include "base/text_file.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/parser.h"
 #include "client/kvctl/remote/session.h"
 
@@ -100,8 +101,8 @@ absl::StatusOr<std::optional<std::string>> InputLines::Next() {
     line += static_cast<char>(c);
   }
   if (std::ferror(stdin) != 0) return absl::ErrnoToStatus(errno, "cannot read standard input");
-  if (c == EOF && (line.empty() || CalledAsEtcd())) return std::nullopt;
-  if (number_ > 1 || CalledAsEtcd()) return std::string(Trim(line));
+  if (c == EOF && (line.empty() || Quirks().lenient_input)) return std::nullopt;
+  if (number_ > 1 || Quirks().lenient_input) return std::string(Trim(line));
   if (const absl::Status text = CheckTextStart(line); !text.ok()) {
     return OutOfRange("standard input: {}", Message(text));
   }
@@ -109,7 +110,7 @@ absl::StatusOr<std::optional<std::string>> InputLines::Next() {
 }
 
 absl::Status InputLines::AtLine(const absl::Status& status) const {
-  if (status.ok() || CalledAsEtcd()) return status;
+  if (status.ok() || Quirks().lenient_input) return status;
   // Messages quote the line, which can be huge, and end with the reason.
   constexpr size_t kEndBytes = 300;
   std::string text = Text(status);
@@ -161,7 +162,7 @@ absl::StatusOr<std::vector<std::string>> SplitWords(std::string_view line) {
     }
     // A shell would join "a"b into one word, whereas etcdctl makes it two.
     if (!line.empty() && !absl::ascii_isspace(static_cast<unsigned char>(line[0])) &&
-        !CalledAsEtcd()) {
+        !Quirks().lenient_input) {
       return InvalidArgument("a space is missing between the closing quote and {}", line);
     }
   }
@@ -183,7 +184,7 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
   SkipSpace(rest);
   std::optional<std::string> value = TakeQuoted(rest);
   if (!value) return Malformed(line, "the value is not a quoted string");
-  if (!Trim(rest).empty() && !CalledAsEtcd()) {
+  if (!Trim(rest).empty() && !Quirks().lenient_input) {
     return Malformed(line, "text follows the value; put each comparison on its own line");
   }
 
@@ -205,7 +206,7 @@ absl::StatusOr<pb::Compare> ParseCompare(std::string_view line) {
 absl::StatusOr<Arguments> ParseCommandLine(const Command& commands, std::string_view line) {
   ASSIGN_OR_RETURN(const std::vector<std::string> words, SplitWords(line));
   ASSIGN_OR_RETURN(Arguments arguments, Parse(commands, {}, words));
-  if (CalledAsEtcd()) return arguments;
+  if (Quirks().lenient_input) return arguments;
   if (arguments.help) return InvalidArgument("-h and --help work only on the command line");
   return arguments;
 }

@@ -10,6 +10,7 @@
 
 #include "client/cpp/watcher.h"
 #include "client/kvctl/cli/environment.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/program.h"
 #include "client/kvctl/keys/txn_syntax.h"
@@ -35,7 +36,7 @@ absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
   // Read both variables with the same prefix: KVCTL if either is set with it, otherwise ETCDCTL.
   const bool has_kvctl_variables =
       !EnvironmentVariable("KVCTL_WATCH_KEY", EnvironmentVariable("KVCTL_WATCH_RANGE_END")).empty();
-  const std::string prefix = has_kvctl_variables && !CalledAsEtcd() ? "KVCTL" : "ETCDCTL";
+  const std::string prefix = has_kvctl_variables && !Quirks().etcd_variables ? "KVCTL" : "ETCDCTL";
   const std::string key = EnvironmentVariable((prefix + "_WATCH_KEY").c_str());
   const std::string range_end = EnvironmentVariable((prefix + "_WATCH_RANGE_END").c_str());
   if (key.empty() && !range_end.empty()) {
@@ -60,8 +61,9 @@ absl::StatusOr<WatchOptions> WatchOptionsFrom(WatchArguments arguments) {
     if (!range_end.empty()) rest.push_back(range_end);
   }
   ASSIGN_OR_RETURN(options.request, WatchRequestFrom(arguments));
-  if (!options.program.empty() && !CalledAsEtcd())
+  if (!options.program.empty() && !Quirks().lenient_arguments) {
     RETURN_IF_ERROR(CheckProgram(options.program[0]));
+  }
   return options;
 }
 
@@ -96,13 +98,15 @@ bool PrintResponse(const pb::WatchResponse& update, const WatchOptions& options,
   if (options.program.empty()) return true;
   for (const mvccpb::Event& event : update.events()) {
     // etcdctl passes the revision of the response, which can be later than that of the event.
-    const int64_t shown = CalledAsEtcd() ? revision : event.kv().mod_revision();
+    const int64_t shown =
+        Quirks().watch_passes_header_revision ? revision : event.kv().mod_revision();
     const absl::Status ran =
         RunProgram(options.program, VariablesOf(event, shown), options.input).status;
     if (ran.ok()) continue;
     PrintLine(fmt::format("command [{}] error ({})", fmt::join(options.program, " "), Text(ran)));
-    if (!CalledAsEtcd())
+    if (!Quirks().terse_errors) {
       PrintLine("To keep watching after a failure, or for large values, use --reload.");
+    }
     return false;
   }
   return true;
@@ -142,30 +146,33 @@ absl::Status RunWatchLine(const Session& session, const std::string& line,
       .name = "watch -i",
       .children = {{.name = "watch", .flags = WatchArguments().flags}, {.name = "progress"}}};
   ASSIGN_OR_RETURN(const std::vector<std::string> words, SplitWords(line));
-  if (words.empty() && !CalledAsEtcd()) return absl::OkStatus();
+  if (words.empty() && !Quirks().lenient_input) return absl::OkStatus();
   if (words.empty() || (words[0] != "watch" && words[0] != "progress")) {
     const std::string text =
         fmt::format("Invalid command: {} (watch and progress supported)", line);
-    if (!CalledAsEtcd()) return OutOfRange(text);
+    if (!Quirks().lenient_input) return OutOfRange(text);
     PrintLine(text);
     return absl::OkStatus();
   }
   if (words[0] == "progress") {
-    if (words.size() > 1 && !CalledAsEtcd())
+    if (words.size() > 1 && !Quirks().lenient_input) {
       return InvalidArgument("progress expects no arguments");
+    }
     for (RunningWatch& each : watches) each.watcher.RequestProgress();
     return absl::OkStatus();
   }
   ASSIGN_OR_RETURN(const Arguments arguments, ParseCommandLine(commands, line));
   ASSIGN_OR_RETURN(WatchOptions options, WatchOptionsFrom(arguments.As<WatchArguments>()));
   RETURN_IF_ERROR(CheckNotPattern(session, options.keys()));
-  if (!CalledAsEtcd()) options.input = "";  // The program must not consume the next lines.
+  if (!Quirks().watch_shares_stdin) {
+    options.input = "";  // The program must not consume the next lines.
+  }
   watches.emplace_back(session, std::move(options));
   return absl::OkStatus();
 }
 
 Outcome WatchLines(const Session& session) {
-  const bool is_typed = !CalledAsEtcd() && isatty(STDIN_FILENO) != 0;
+  const bool is_typed = !Quirks().lenient_input && isatty(STDIN_FILENO) != 0;
   std::list<RunningWatch> watches;
   InputLines lines;
   for (;;) {
@@ -176,7 +183,7 @@ Outcome WatchLines(const Session& session) {
     if (!is_typed) return lines.AtLine(status);
     Fail(status);  // A person can type the line again.
   }
-  if (CalledAsEtcd() || is_typed || watches.empty()) {
+  if (Quirks().watch_ends_with_stdin || is_typed || watches.empty()) {
     return Fail(kInvalidInput, "error reading watch request line: EOF");
   }
   for (RunningWatch& each : watches) each.thread.join();
@@ -198,7 +205,7 @@ absl::Status CheckWatchMode(const WatchCommandArguments& arguments) {
         "--progress-notify or -i");
   }
   const bool has_keys = !arguments.rest.empty() || arguments.prefix || arguments.from_key;
-  if (arguments.interactive && (has_keys || has_event_flags) && !CalledAsEtcd()) {
+  if (arguments.interactive && (has_keys || has_event_flags) && !Quirks().lenient_arguments) {
     return InvalidArgument("with -i, put the key, the flags and the program on each `watch` line");
   }
   return absl::OkStatus();

@@ -3,7 +3,7 @@
 #include <fmt/format.h>
 
 #include "absl/strings/match.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "proto/error_texts.h"
 
 namespace kv::kvctl {
@@ -15,7 +15,7 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
     text += " (" + endpoint + "; the write may have been applied, so check before you retry)";
   } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
     text += ". Check --endpoints, and that the members are running";
-  } else if (!CalledAsEtcd() && absl::StrContains(text, "database space exceeded")) {
+  } else if (!Quirks().terse_errors && absl::StrContains(text, "database space exceeded")) {
     // Keep the server's text, because scripts search for it.
     text =
         fmt::format("the store is full, so the write was rejected ({}); see `kvctl status`", text);

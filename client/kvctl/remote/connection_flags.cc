@@ -8,10 +8,10 @@
 #include "base/file.h"
 #include "base/password_hash.h"
 #include "base/quoting.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/password.h"
 #include "client/kvctl/cli/printing.h"
-#include "client/kvctl/cli/terminal.h"
 #include "client/kvctl/remote/discovery.h"
 
 namespace kv::kvctl {
@@ -35,7 +35,7 @@ absl::Status AddUser(const Arguments& arguments, const std::string& prefix,
                      client::Options& options) {
   for (const char* name : {"password", "password-file", "password-command"}) {
     const Field field = GlobalFlag(name).field;
-    if (!arguments.user.empty() || CalledAsEtcd() || !arguments.OnCommandLine(field) ||
+    if (!arguments.user.empty() || Quirks().lenient_arguments || !arguments.OnCommandLine(field) ||
         arguments.TextOf(field).empty()) {
       continue;
     }
@@ -127,7 +127,7 @@ absl::StatusOr<std::vector<std::string>> EndpointsFrom(const Arguments& argument
                                                        bool protect_secrets) {
   const std::string& domain = arguments.discovery_srv;
   if (domain.empty() && !arguments.discovery_srv_name.empty() &&
-      arguments.OnCommandLine(&Globals::discovery_srv_name) && !CalledAsEtcd()) {
+      arguments.OnCommandLine(&Globals::discovery_srv_name) && !Quirks().lenient_arguments) {
     return InvalidArgument("--discovery-srv-name requires --discovery-srv");
   }
   if (domain.empty()) return arguments.endpoints;

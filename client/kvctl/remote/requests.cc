@@ -8,6 +8,7 @@
 #include "absl/strings/ascii.h"
 #include "base/quoting.h"
 #include "base/text.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/remote/session.h"
 
 namespace kv::kvctl {
@@ -102,7 +103,7 @@ absl::StatusOr<bool> Serializable(const std::string& consistency) {
 
 absl::StatusOr<int64_t> ParseTtlSeconds(const std::string& text) {
   if (const std::optional<int64_t> seconds = ParseNumber<int64_t>(text)) return *seconds;
-  if (CalledAsEtcd()) return InvalidArgument("bad TTL \"{}\"; use whole seconds", text);
+  if (Quirks().plain_numbers) return InvalidArgument("bad TTL \"{}\"; use whole seconds", text);
   if (const auto duration = ParseDuration(text); duration && *duration >= absl::ZeroDuration()) {
     return absl::ToInt64Seconds(absl::Ceil(*duration, absl::Seconds(1)));
   }
@@ -114,7 +115,7 @@ absl::StatusOr<pb::PutRequest> PutRequestFrom(const PutArguments& arguments) {
   if (rest.empty()) {
     return InvalidArgument("put command needs 1 argument and input from stdin or 2 arguments");
   }
-  if (rest.size() > 2 && !CalledAsEtcd()) {
+  if (rest.size() > 2 && !Quirks().lenient_arguments) {
     return InvalidArgument("put expects <key> [value]; quote a value that contains spaces");
   }
   pb::PutRequest request;
@@ -138,7 +139,7 @@ absl::StatusOr<pb::RangeRequest> RangeRequestFrom(const GetArguments& arguments)
     return InvalidArgument(
         "get command needs one argument as key and an optional argument as range_end");
   }
-  if (arguments.rest.size() > 2 && !CalledAsEtcd()) {
+  if (arguments.rest.size() > 2 && !Quirks().lenient_arguments) {
     return InvalidArgument("get expects <key> [range_end]; quote a key that contains spaces");
   }
   pb::RangeRequest request;
@@ -182,7 +183,7 @@ absl::StatusOr<pb::DeleteRangeRequest> DeleteRequestFrom(const DeleteArguments& 
 
 absl::StatusOr<pb::WatchCreateRequest> WatchRequestFrom(const WatchArguments& arguments) {
   if (arguments.rest.empty() || arguments.rest.size() > 2) {
-    if (CalledAsEtcd()) return InvalidArgument("bad number of arguments");
+    if (Quirks().terse_errors) return InvalidArgument("bad number of arguments");
     return InvalidArgument("watch expects <key> [range_end]; to watch all keys, use \"\" --prefix");
   }
   pb::WatchCreateRequest request;

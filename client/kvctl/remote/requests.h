@@ -7,7 +7,7 @@
 #include "absl/status/statusor.h"
 #include "client/cpp/backend.h"
 #include "client/kvctl/cli/arguments.h"
-#include "client/kvctl/cli/terminal.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::kvctl {
@@ -48,10 +48,10 @@ struct GetArguments : RangeArguments, ConsistencyArguments, FilterArguments {
   std::string sort_by = Bind(&sort_by, "sort-by", "sort by CREATE, KEY, MODIFY, VALUE or VERSION",
                              "", 0, "CREATE,KEY,MODIFY,VALUE,VERSION");
   bool keys_only = Bind(&keys_only, "keys-only", "print only the keys");
-  bool count_only =
-      Bind(&count_only, "count-only",
-           CalledAsEtcd() ? "print only the number of keys (requires --write-out=fields)"
-                          : "print only the number of keys");
+  bool count_only = Bind(&count_only, "count-only",
+                         Quirks().count_needs_fields
+                             ? "print only the number of keys (requires --write-out=fields)"
+                             : "print only the number of keys");
   bool print_value_only = Bind(&print_value_only, "print-value-only",
                                "print only the values (requires --write-out=simple)");
   bool stream = Bind(&stream, "stream", "receive the result as a stream, for large ranges");
@@ -59,10 +59,10 @@ struct GetArguments : RangeArguments, ConsistencyArguments, FilterArguments {
 
 struct DeleteArguments : RangeArguments {
   bool prev_kv = Bind(&prev_kv, "prev-kv", "print the deleted key-value pairs");
-  bool range =
-      Bind(&range, "range",
-           CalledAsEtcd() ? "delete [key, range_end) without the 2-second delay"
-                          : "confirm that the two arguments are a range, [key, range_end)");
+  bool range = Bind(&range, "range",
+                    Quirks().basic_key_commands
+                        ? "delete [key, range_end) without the 2-second delay"
+                        : "confirm that the two arguments are a range, [key, range_end)");
 };
 
 struct WatchArguments : RangeArguments {

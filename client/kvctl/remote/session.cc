@@ -9,6 +9,7 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "client/kvctl/cli/contexts.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/cli/global_flags.h"
 #include "client/kvctl/cli/suggestions.h"
 #include "client/kvctl/remote/connection_flags.h"
@@ -50,7 +51,7 @@ absl::StatusOr<Session> Session::OpenAt(Arguments arguments, const std::string& 
 
 absl::StatusOr<Session> Session::OpenForReport(const Arguments& arguments) {
   ASSIGN_OR_RETURN(Session session, Open(arguments));
-  if (session.style_.format == Format::kTable && !CalledAsEtcd()) {
+  if (session.style_.format == Format::kTable && !Quirks().etcd_output) {
     session.style_.format = Format::kSimple;
   }
   RETURN_IF_ERROR(session.RequireFormat({Format::kSimple, Format::kJson}));
@@ -68,7 +69,7 @@ absl::StatusOr<Session> Session::OpenOffline(const Arguments& arguments) {
   session.style_ = {.format = *format,
                     .hex = arguments.hex,
                     .width = TerminalWidth(),
-                    .extra_tables = !CalledAsEtcd()};
+                    .extra_tables = !Quirks().etcd_output};
   return session;
 }
 
@@ -103,7 +104,7 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   // scripts combine a password with --cluster, which contacts every member, so make an exception
   // for scripts that use no TLS anyway.
   const bool is_plaintext_etcdctl =
-      CalledAsEtcd() && !options.tls &&
+      Quirks().plaintext_credentials && !options.tls &&
       !absl::StrContains(arguments.TextOf(&Globals::endpoints), "https:");
   session.protects_secrets_ = (has_credentials || sends_password) &&
                               !arguments.insecure_credentials && !is_plaintext_etcdctl;
@@ -112,13 +113,15 @@ absl::StatusOr<Session> Session::Open(Arguments arguments, bool sends_password) 
   if (!arguments.insecure_discovery) options.server_name = arguments.discovery_srv;
   if (options.endpoints.empty()) return Unavailable("no endpoints specified; set --endpoints");
   RETURN_IF_ERROR(client::RpcClient::Check(options));
-  if (!CalledAsEtcd()) options.send_bytes_max = INT32_MAX;  // Leave the limit to the server.
+  if (!Quirks().limits_request_size) {
+    options.send_bytes_max = INT32_MAX;  // Leave the limit to the server.
+  }
   ASSIGN_OR_RETURN(options.send_bytes_max, ByteLimit(arguments.max_request_bytes,
                                                      "max-request-bytes", options.send_bytes_max));
   ASSIGN_OR_RETURN(options.receive_bytes_max,
                    ByteLimit(arguments.max_recv_bytes, "max-recv-bytes", 0));
   options.dial_timeout = arguments.dial_timeout;
-  options.wait_for_ready = CalledAsEtcd();
+  options.wait_for_ready = Quirks().waits_for_connection;
   options.keepalive_time = arguments.keepalive_time;
   options.keepalive_timeout = arguments.keepalive_timeout;
   RETURN_IF_ERROR(AddUser(arguments, "", options));
@@ -219,7 +222,8 @@ std::optional<std::string> Session::WhyNoLeader() const {
       std::ranges::any_of(cluster->members, [](auto& member) { return member.memory.has_value(); });
   // Members are usually down only for a while, so kvctl points to `kvctl status` rather than to a
   // recovery. As etcdctl, it suggests `recover plan` directly if a kvd cluster lacks a quorum.
-  const bool suggests_recovery = CalledAsEtcd() && is_kvd && 2 * answering <= cluster->voters;
+  const bool suggests_recovery =
+      Quirks().suggests_recovery && is_kvd && 2 * answering <= cluster->voters;
   return fmt::format("no leader found: {} of {} members reachable; see `kvctl {}{}`", answering,
                      cluster->voters, suggests_recovery ? "recover plan" : "status", flags);
 }

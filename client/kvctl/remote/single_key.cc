@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include "base/wildcard_hint.h"
+#include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/remote/requests.h"
 
 namespace kv::kvctl {
@@ -23,7 +24,7 @@ int64_t CountForHint(const Session& session, const kvd::KeyRange& keys) {
 
 absl::Status CheckNotPattern(const Session& session, const kvd::KeyRange& keys) {
   const bool single = keys.end.empty();
-  if (CalledAsEtcd() || WildcardHint(keys.begin).empty()) return absl::OkStatus();
+  if (Quirks().lenient_arguments || WildcardHint(keys.begin).empty()) return absl::OkStatus();
   if (!single && keys.end != EndOfPrefix(keys.begin)) return absl::OkStatus();
   if (CountForHint(session, keys) > 0) return absl::OkStatus();
   const std::string key = GoQuoted(keys.begin);

@@ -122,7 +122,9 @@ def test_the_shutdown_guard_does_not_count_on_a_voter_whose_disk_hangs(new_clust
     degraded = leader if role == "leader" else follower
     disks[degraded].begin("hang")  # The cluster is idle, so nothing shows it yet.
     stopping.signal(signal.SIGTERM)
-    await_condition("a reason", lambda: stopping.check_no_exit() or f"disk of {degraded.name}" in fetch(stopping, READY)[1])
+    # A leader with a hung disk soon hands over, and its successor may see only that it doesn't replicate.
+    reason = "only 1 of 3 voters would be active" if role == "leader" else f"disk of {degraded.name}"
+    await_condition("a reason", lambda: stopping.check_no_exit() or reason in fetch(stopping, READY)[1])
     cluster.kvctl("put", "k", "v", endpoints=stopping.endpoint)
     disks[degraded].end("hang")
     assert stopping.await_exit() == 0

@@ -47,7 +47,8 @@ def config_file(binaries):
         # kvd configuration file. To apply changes, run: systemctl restart kvd
         #
         # Each setting is shown with its default; uncomment it to change it. An empty value selects the
-        # default. Each setting is also a command-line flag; see man kvd.
+        # default, but is an error if that would leave a protection off, as for auth-root-password-file.
+        # Each setting is also a command-line flag; see man kvd.
         #
         # By default, kvd runs a single-member cluster that is only reachable from this machine. To set up a
         # secure three-member cluster, run this command once:

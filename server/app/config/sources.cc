@@ -191,13 +191,7 @@ class FileReader {
   // Converts a YAML value to its command-line text. Lists are joined with commas.
   absl::StatusOr<std::string> ReadValue(const Flag& flag, const YamlNode& value) const {
     using enum cli::Type;
-    const bool is_quotas = flag.name == "quotas";  // The value of this flag is YAML itself.
-    if (value.IsNull()) {
-      // An unset template variable leaves no value, which could turn authentication off.
-      if (!value.text.empty() || is_quotas || IsEtcdFlag(flag, "")) return "";
-      return InvalidArgument("{}: the key \"{}\" has no value; set it, or remove the line",
-                             Where(value), value.key);
-    }
+    if (value.IsNull()) return "";
     if (value.IsScalar()) {
       if (bool on = false; (flag.type == kBool || flag.type == kOptional) &&
                            YAML::convert<bool>::decode(YAML::Node(value.text), on)) {
@@ -207,7 +201,7 @@ class FileReader {
       // As in etcd, a duration without a unit is in nanoseconds.
       return flag.type == kDuration && number ? fmt::format("{}ns", *number) : value.text;
     }
-    if (is_quotas) return JsonOf(value);
+    if (flag.name == "quotas") return JsonOf(value);  // The value of this flag is YAML itself.
     if (!value.IsList() || flag.type != kList) {
       std::string_view expected = "one value";
       if (flag.type == kList) expected = "one value or a list of them";

@@ -115,6 +115,8 @@ def test_the_manuals_have_every_flag_and_command():
 
 def test_kvd_accepts_every_line_of_its_settings_file():
     settings = re.sub(r"^#(?=[a-z])", "", manuals.config_file(BIN), flags=re.M)
+    protections = "audit-log|auth-(root-password-file|secret-name|users-file)|client-cert-allowed-cn|peer-secret-(file|name)"
+    settings = re.sub(rf"^({protections}):$", "", settings, flags=re.M)  # These must not be empty.
     assert len(yaml.safe_load(settings)) > 50
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     with tempfile.TemporaryDirectory() as folder:

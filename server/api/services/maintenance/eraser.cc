@@ -126,7 +126,7 @@ class Eraser::Erasure : public std::enable_shared_from_this<Erasure> {
     if (folders.back().ends_with("member/kvd")) folders.push_back(ParentDirectory(folders.back()));
     for (const std::string& folder : folders) {
       ASSIGN_OR_RETURN(const bool exists, FileExists(parts_.backend.env(), folder));
-      if (!exists) continue;  // A cleanup job may remove the temporary folders while they are empty.
+      if (!exists) continue;  // A cleanup job may have removed an empty temporary folder.
       ASSIGN_OR_RETURN(const auto names, ListDirectory(parts_.backend.env(), folder));
       for (const std::string& name : names) {
         const std::string path = fmt::format("{}/{}", folder, name);

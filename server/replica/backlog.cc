@@ -23,7 +23,7 @@ void PutEntry(std::string& bytes, const Entry& entry) {
 
 absl::Status Backlog::Append(const raft::BacklogEntries& kept) {
   if (!file_) {
-    RETURN_IF_ERROR(CreateDirectory(env_, ParentDirectory(path_)));
+    RETURN_IF_ERROR(CreateDirectories(env_, ParentDirectory(path_)));
     ASSIGN_OR_RETURN(file_, OutputFile::Create(env_, path_));
     last_ = kept.after;
   } else if (kept.after != last_) {

@@ -150,7 +150,7 @@ class RocksDatabase : public Database {
     KV_CHECK(!write_ahead_log_, "a checkpoint does not contain the write-ahead log");
     rocksdb::Checkpoint* created = nullptr;
     // A cleanup job may have removed the parent while it was empty.
-    RETURN_IF_ERROR(CreateDirectory(env_, ParentDirectory(path)));
+    RETURN_IF_ERROR(CreateDirectories(env_, ParentDirectory(path)));
     RETURN_IF_ERROR(
         open_->ConvertStatus(rocksdb::Checkpoint::Create(open_->db.get(), &created), "copy"));
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);

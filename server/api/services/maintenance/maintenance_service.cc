@@ -69,7 +69,7 @@ OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::s
                              /*more_bytes=*/0);
   };
   RETURN_IF_ERROR(may_continue("", 0, 0));
-  RETURN_IF_ERROR(CreateDirectory(parts.backend.env(), ParentDirectory(path)));
+  RETURN_IF_ERROR(CreateDirectories(parts.backend.env(), ParentDirectory(path)));
   return parts.options.export_to_etcd(parts.backend.env(), parts.store.Latest(), path,
                                       may_continue);
 }

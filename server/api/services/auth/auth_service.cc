@@ -337,7 +337,8 @@ Task<> AuthService::RecordTokens() {
       recorded.IgnoreError();  // The logins succeed anyway, because MaintainTokens retries.
     }
     for (Loop::Task& resume : logins) std::move(resume)();
-    co_await actor_.Sleep(kRecordPausePerToken * parts_.store.token_expiries()->size());
+    const size_t tokens = parts_.store.token_expiries()->size();
+    co_await actor_.Sleep(kRecordPausePerToken * tokens);
   } while (!waiting_logins_.empty());
   co_return absl::OkStatus();
 }

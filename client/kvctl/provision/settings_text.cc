@@ -25,7 +25,7 @@ absl::StatusOr<std::string> WithSetting(std::string_view file, std::string_view 
   std::vector<YamlNode>& settings = root.items;
   const auto setting = std::ranges::find(settings, name, &YamlNode::key);
   if (setting == settings.end()) return text;
-  const absl::Status refusal = InvalidArgument(
+  absl::Status refusal = InvalidArgument(
       "line {}: cannot edit `{}`; write each setting as `name: value` on its own line",
       setting->line, name);
 

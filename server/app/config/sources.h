@@ -34,10 +34,9 @@ absl::StatusOr<Settings> ReadEnvironment(const Flags& flags, const Variables& en
                                          std::string_view prefix,
                                          std::vector<std::string>& warnings);
 
-// Parses the YAML in `text`. `path` is only used in messages. The values "" and null count as not
-// set, and so does an omitted value for one of etcd's flags, as in etcd's sample file. An unknown
-// key is an error, unless etcd has it. With `as_etcd` it only causes a warning, unless it is a
-// misspelled security setting.
+// Parses the YAML in `text`. `path` is only used in messages. An empty or null value counts as not
+// set, if CheckMayBeEmpty allows that. An unknown key is an error, unless etcd has it. With
+// `as_etcd` it only causes a warning, unless it is a misspelled security setting.
 absl::StatusOr<Settings> ReadConfigFile(const Flags& flags, const std::string& path,
                                         const std::string& text, bool as_etcd,
                                         std::vector<std::string>& warnings);

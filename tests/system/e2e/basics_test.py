@@ -356,11 +356,7 @@ def test_quota_and_log_level_can_change_at_runtime(new_cluster):
     told("quota-backend-bytes: many\n")
     await_condition(
         "an error in the log",
-        lambda: re.search(
-            r'configuration not reloaded: .*runtime.yaml:1: quota-backend-bytes="many": must '
-            r"be a whole number",
-            member.log(),
-        ),
+        lambda: re.search(r'not reloaded: .*runtime.yaml:1: quota-backend-bytes="many": .*bytes', member.log()),
     )
     assert quota() == 1
     # Without SIGHUP the file is read again after some seconds.

@@ -42,7 +42,9 @@ kv_protos(admin_messages COLD
          kvd/v1/browse kvd/v1/quota
   DEPS kv_request_messages)
 kv_protos(trace_messages COLD PROTOS otlp/trace DEPS protobuf::libprotobuf)
-kv_module(proto SRCS internal/parse.cc DEPS kv_request_messages kv_admin_messages)
+kv_module(proto
+  SRCS error_details.cc internal/parse.cc
+  DEPS kv_request_messages kv_admin_messages absl::cord absl::status absl::statusor fmt::fmt)
 kv_module(recovery_rules COLD SRCS recovery_rules.cc DEPS kv_proto absl::time fmt::fmt)
 
 # Each line of the table becomes a string literal.

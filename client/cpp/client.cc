@@ -86,14 +86,11 @@ kvd::Client Backend::ToClient() && {
 
 absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
                               const std::string& endpoint) {
-  // Treat "no space" as an unknown outcome, because etcd may apply the write that fills its
-  // database and still report this error.
-  const bool outcome_unknown =
-      outcome != WriteOutcome::kNotDone || Message(error) == api::Error::kNoSpace.text;
+  const bool outcome_unknown = outcome != WriteOutcome::kNotDone;
   const bool endpoint_timed_out = !endpoint.empty() && absl::IsDeadlineExceeded(error);
   if (!outcome_unknown && !endpoint_timed_out) return error;
-  absl::Status annotated = MakeStatus(error.code(), "{} (at {}{})", Message(error), endpoint,
-                                      outcome_unknown ? "; the write may have been applied" : "");
+  absl::Status annotated = Annotate(error, "{} (at {}{})", Message(error), endpoint,
+                                    outcome_unknown ? "; the write may have been applied" : "");
   return outcome_unknown ? kOutcomeUnknownTag.AddTo(annotated) : annotated;
 }
 

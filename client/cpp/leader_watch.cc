@@ -42,7 +42,7 @@ absl::Status Backend::WatchLeader(const std::string& name, const std::stop_token
   while (keep_watching && !stop.stop_requested()) {
     const auto found = Call(kRange, LockHolderRequest(name));
     // Once a first result has been reported, retry transient errors indefinitely.
-    if (leader && ClassifyError(Kind::kRead, found.status().code(), "").retry) continue;
+    if (leader && ClassifyError(Kind::kRead, found.status()).retry) continue;
     if (!found.ok()) return found.status();
     report(found->header(), found->kvs().empty() ? mvccpb::KeyValue() : found->kvs(0));
     if (!keep_watching) break;

@@ -14,18 +14,22 @@
 #include "client/cpp/rpc_client.h"
 #include "client/cpp/rpc_errors.h"
 #include "client/cpp/rpc_state.h"
+#include "client/cpp/tls_channel.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::client {
 namespace {
 
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
+constexpr StatusTag kTlsRejectionTag{"kvd/tls-rejection"};
 
 }  // namespace
 
 std::optional<std::string> WhyUnreachable(const absl::Status& error) {
   return kUnreachableTag.SubjectOf(error);
 }
+
+bool IsTlsRejection(const absl::Status& error) { return kTlsRejectionTag.IsOn(error); }
 
 // One call, including all its retries. Owned by the pending gRPC callbacks.
 class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attempts> {
@@ -91,7 +95,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   void Probe() {
     Run(kStatus.path, ToBuffer(""),
         std::min(deadline_, Clock::now() + Clamp(state_->options.dial_timeout)),
-        [this](const grpc::Status& status) {
+        [this](const absl::Status& status) {
           if (endpoint().Connected()) {
             dial_deadline_ = Clock::now() + Clamp(state_->options.dial_timeout);
             if (NeedsToken()) return Authenticate();
@@ -106,7 +110,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     request.set_name(state_->options.user);
     request.set_password(state_->RereadPassword());
     Run(kAuthenticate.path, ToBuffer(request.SerializeAsString()), AttemptDeadline(),
-        [this](const grpc::Status& status) {
+        [this](const absl::Status& status) {
           pb::AuthenticateResponse response;
           if (status.ok() && response.ParseFromString(ToString(sent_->response))) {
             if (absl::Status valid = CheckToken(response.token()); !valid.ok()) {
@@ -114,42 +118,32 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
             }
             std::lock_guard lock(state_->mutex);
             state_->token = response.token();
-          } else if (Contains(status.error_message(), "authentication is not enabled")) {
+          } else if (ReasonOf(status) == ErrorDetails::REASON_AUTH_NOT_ENABLED) {
             std::lock_guard lock(state_->mutex);
             state_->authentication_off = true;
-          } else if (status.error_message().starts_with(kNoMemberHere) &&
+          } else if (ReasonOf(status) == ErrorDetails::REASON_NO_MEMBER &&
                      std::string_view(path_).starts_with("/kvd.v1.Admin/")) {
             // A process that is not a member issues no tokens, so send the password itself.
             send_password_ = true;
             return Send();
-          } else if (ClassifyError(Kind::kRead, state_->StatusFrom(status).code(),
-                                   status.error_message())
-                         .retry) {
+          } else if (ClassifyError(Kind::kRead, state_->StatusFrom(status)).retry) {
             return NotConnected(status);
           } else {
-            return Finish(ToStatus(status), WriteOutcome::kNotDone);
+            return Finish(status, WriteOutcome::kNotDone);
           }
           Try();
         });
   }
 
   void Send() {
-    Run(path_, request_, AttemptDeadline(), [this](const grpc::Status& status) {
+    Run(path_, request_, AttemptDeadline(), [this](const absl::Status& status) {
       if (status.ok()) {
         state_->current.store(endpoint_index_);
         state_->has_succeeded = true;
         return Finish(absl::OkStatus(), WriteOutcome::kDone);
       }
-      RetryDecision decision =
-          ClassifyError(kind_, state_->StatusFrom(status).code(), status.error_message());
-      // If the client has a receive limit, "received message larger than max" may be about the
-      // response instead of the request. The write may then have been applied. The match skips the
-      // first letter, which may be upper or lower case.
-      if (kind_ == Kind::kWrite && state_->options.receive_bytes_max > 0 &&
-          Contains(status.error_message(), "eceived message larger")) {
-        decision.outcome = WriteOutcome::kUnknown;
-      }
-      if (state_->TokenIsStale(status.error_message()) && !renewed_token_) {
+      const RetryDecision decision = ClassifyError(kind_, state_->StatusFrom(status));
+      if (state_->TokenIsStale(status) && !renewed_token_) {
         renewed_token_ = true;
         state_->ForgetToken(sent_->token);
         return Try();
@@ -157,15 +151,15 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       if (decision.retry) {
         // After a timeout, give the retry all the remaining time, because a slow request is more
         // likely than two hung servers.
-        if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) timed_out_once_ = true;
-        if (status.error_code() == grpc::StatusCode::UNAVAILABLE && !endpoint().Connected()) {
+        if (absl::IsDeadlineExceeded(status)) timed_out_once_ = true;
+        if (absl::IsUnavailable(status) && !endpoint().Connected()) {
           return NotConnected(status);
         }
         NoteFailure(status);
         return Next();
       }
       if (decision.outcome == WriteOutcome::kUnknown) state_->FailOverFrom(endpoint_index_);
-      Finish(ToStatus(status), decision.outcome);
+      Finish(status, decision.outcome);
     });
   }
 
@@ -175,15 +169,10 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   }
 
   // Records why the current endpoint failed, for the error message of the call.
-  void NoteFailure(const grpc::Status& status) {
-    const auto says = [&status](std::string_view part) {
-      return Contains(status.error_message(), part);
-    };
-    const bool closed = says("Socket closed") || says("Connection reset by peer") ||
-                        says("Broken pipe") || says("Endpoint read failed");
-    maybe_tls_rejected_[endpoint_index_] =
-        endpoint().tls() && (closed || says(" alert ") || says("Unwrap failed"));
-    if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED && !endpoint().Connected()) {
+  void NoteFailure(const absl::Status& status) {
+    const bool closed = IsClosedByServer(status);
+    maybe_tls_rejected_[endpoint_index_] = endpoint().tls() && (closed || IsTlsAlert(status));
+    if (absl::IsDeadlineExceeded(status) && !endpoint().Connected()) {
       // Connected() starts a connection attempt. Start them all now, so that the DNS lookups of the
       // endpoints run in parallel.
       for (const auto& each : state_->endpoints) each->Connected();
@@ -192,6 +181,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         return;
       }
     }
+    if (ExtractCertificateError(std::string(Message(status)))) tls_rejected_ = true;
     if (!closed || state_->has_succeeded) {
       reasons_[endpoint_index_] = Reason(status);
       return;
@@ -209,18 +199,21 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     const std::chrono::seconds timeout(state_->has_succeeded ? 1 : 5);
     for (size_t i = 0; i < reasons_.size(); ++i) {
       if (!maybe_tls_rejected_[i]) continue;
-      reasons_[i] = state_->endpoints[i]->WhyRejected(timeout).value_or(reasons_[i]);
+      if (auto why = state_->endpoints[i]->WhyRejected(timeout)) {
+        reasons_[i] = *std::move(why);
+        tls_rejected_ = true;
+      }
     }
   }
 
   // Handles a failure to reach the current endpoint, by trying the next one or by giving up.
-  void NotConnected(const grpc::Status& status) {
+  void NotConnected(const absl::Status& status) {
     // Keep an earlier reason if this attempt only timed out.
-    if (reasons_[endpoint_index_].empty() || status.error_code() == grpc::StatusCode::UNAVAILABLE) {
+    if (reasons_[endpoint_index_].empty() || absl::IsUnavailable(status)) {
       NoteFailure(status);
     }
     // Give up early only if connections are refused. A slow server gets the whole timeout.
-    bool refused = status.error_code() == grpc::StatusCode::UNAVAILABLE;
+    bool refused = absl::IsUnavailable(status);
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
     if (refused && all_tried && Clock::now() >= dial_deadline_ && !state_->options.wait_for_ready) {
       state_->FailOverFrom(endpoint_index_);
@@ -253,7 +246,9 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       if (reasons_[i].empty()) reasons_[i] = "not tried before the timeout";
       text += state_->endpoints[i]->name() + ": " + reasons_[i];
     }
-    return kUnreachableTag.AddTo(absl::UnavailableError(text), reasons_.front());
+    const absl::Status error =
+        kUnreachableTag.AddTo(absl::UnavailableError(text), reasons_.front());
+    return tls_rejected_ ? kTlsRejectionTag.AddTo(error) : error;
   }
 
   // Fails the call with DeadlineExceeded. The outcome is kNotDone, as no attempt is in flight.
@@ -288,16 +283,23 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       sent_->context.AddMetadata("authorization", "Basic " + absl::Base64Escape(credentials));
     }
     sent_->request = request;
-    endpoint().stub().UnaryCall(
-        &sent_->context, path, grpc::StubOptions(), &sent_->request, &sent_->response,
-        [self = shared_from_this(), then](grpc::Status status) { then(status); });
+    endpoint().stub().UnaryCall(&sent_->context, path, grpc::StubOptions(), &sent_->request,
+                                &sent_->response,
+                                [self = shared_from_this(), then](const grpc::Status& status) {
+                                  then(ToStatus(status, self->sent_->context));
+                                });
   }
 
   void Finish(absl::Status status, WriteOutcome outcome) {
     CallResult<std::string> answer;
     const std::string& why = state_->options.missing_credentials_message;
+    if (outcome == WriteOutcome::kNotDone) {
+      status = WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, std::move(status));
+    } else if (DetailsOf(status).outcome() != ErrorDetails::OUTCOME_APPLIED) {
+      status = WithOutcome(ErrorDetails::OUTCOME_UNKNOWN, std::move(status));
+    }
     const bool explain = !why.empty() && Message(status) == api::Error::kUserEmpty.text;
-    answer.status = explain ? absl::Status(status.code(), why) : std::move(status);
+    answer.status = explain ? Annotate(status, "{}", why) : std::move(status);
     answer.outcome = outcome;
     answer.endpoint = endpoint().name();
     if (answer.ok()) answer.response = ToString(sent_->response);
@@ -327,6 +329,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   Clock::duration backoff_ = kBackoffMin;
   bool timed_out_once_ = false;  // If set, later attempts get all the remaining time.
   bool renewed_token_ = false;
+  bool tls_rejected_ = false;
   bool send_password_ = false;            // Whether the next request carries the password.
   std::vector<std::string> reasons_;      // The last error of each endpoint.
   std::vector<bool> maybe_tls_rejected_;  // Per endpoint: the error may be a failed TLS handshake.

@@ -24,6 +24,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 
 namespace kv::client {
@@ -74,6 +75,7 @@ enum class WriteOutcome {
 
 template <typename Response>
 struct CallResult {
+  // The error of a unary call has details (proto/error_details.h), whose outcome matches `outcome`.
   absl::Status status = {};
   WriteOutcome outcome = WriteOutcome::kUnknown;
   Response response = {};
@@ -169,11 +171,13 @@ struct RetryDecision {
   WriteOutcome outcome = WriteOutcome::kUnknown;
   bool retry = false;  // A retry is safe and may succeed.
 };
-// Classifies the status of a request that was sent. `text` is the status message.
-RetryDecision ClassifyError(Kind kind, absl::StatusCode code, std::string_view text);
+// Classifies the status of a request that was sent, by its details if it has any.
+RetryDecision ClassifyError(Kind kind, const absl::Status& error);
 
 // If `error` says that no endpoint can be reached, returns why the first endpoint failed.
 std::optional<std::string> WhyUnreachable(const absl::Status& error);
+// Whether such an error comes from a certificate that one of the two sides has rejected.
+bool IsTlsRejection(const absl::Status& error);
 
 // Checks that a sequence of responses comes from one cluster, because revisions are meaningless in
 // another. A restore, forced recovery or migration gives the cluster a new ID.
@@ -309,7 +313,7 @@ class RpcClient {
   CallResult<Response> Diagnosed(CallResult<Response> answer, const CallOptions& options) const {
     if (answer.ok() || !options.diagnose) return answer;
     if (const std::optional<std::string> cause = CauseOf(answer.status)) {
-      answer.status = absl::Status(answer.status.code(), *cause);
+      answer.status = Annotate(answer.status, "{}", *cause);
       // Omit the endpoint, since the cause lies elsewhere, unless a write may be pending there.
       if (answer.outcome != WriteOutcome::kUnknown) answer.endpoint.clear();
     }

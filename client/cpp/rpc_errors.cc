@@ -4,6 +4,7 @@
 
 #include "client/cpp/rpc_client.h"
 #include "client/cpp/tls_channel.h"
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::client {
@@ -11,13 +12,46 @@ namespace {
 
 using Code = absl::StatusCode;
 
-// Returned by a member that is unable to verify auth tokens. The request had no effect.
-constexpr std::string_view kCannotVerifyToken = "cannot verify the token: ";
 constexpr std::string_view kNoConnection = "failed to connect to all addresses";
+
+bool Contains(std::string_view text, std::string_view part) {
+  return text.find(part) != std::string_view::npos;
+}
+
+// Whether an error without details shows that a write had no effect. gRPC libraries generate some
+// of the documented codes too, for example for a response that is too large, so those count only
+// with a text that etcd defines or that gRPC has for the request itself.
+bool IsRejection(const absl::Status& error) {
+  const std::string_view text = Message(error);
+  switch (error.code()) {
+    case Code::kInvalidArgument:
+    case Code::kNotFound:
+    case Code::kAlreadyExists:
+    case Code::kPermissionDenied:
+    case Code::kFailedPrecondition:
+    case Code::kOutOfRange:
+    case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
+    // Libraries generate these two only before a server has run the method.
+    case Code::kUnauthenticated:
+    case Code::kUnimplemented:
+      return true;
+    case Code::kResourceExhausted:
+      // etcd may apply the write that fills its database, and still report that it has no space.
+      return text.starts_with("grpc: received message larger") ||
+             text.starts_with("Sent message larger") || text == api::Error::kTooManyRequests.text;
+    default:
+      // etcd sends these before it appends to its log, some of them with the code Unknown. With
+      // kNoConnection, the server had just closed the connection and gRPC never sent the request.
+      return text == api::Error::kTooManyRequests.text || text == api::Error::kNoLeader.text ||
+             text == api::Error::kNotSupportedForLearner.text ||
+             text == api::Error::kCorruptMember.text || text == api::Error::kUnhealthy.text ||
+             text.starts_with(kNoConnection);
+  }
+}
 
 }  // namespace
 
-absl::Status ToStatus(const grpc::Status& status) {
+absl::Status ToStatus(const grpc::Status& status, const grpc::ClientContext& context) {
   const auto code = static_cast<Code>(status.error_code());
   std::string text = status.error_message();
   if (!status.ok() && text.empty()) {
@@ -27,12 +61,27 @@ absl::Status ToStatus(const grpc::Status& status) {
                  "(2379 by default), not its peer port"
                : "the server sent no message with the error " + absl::StatusCodeToString(code);
   }
-  return absl::Status(code, text);
+  absl::Status converted(code, text);
+  if (converted.ok()) return converted;
+  const auto& trailers = context.GetServerTrailingMetadata();
+  const auto details = trailers.find(kErrorTrailer);
+  if (details == trailers.end()) return converted;
+  return kErrorDetailsTag.AddTo(converted, {details->second.begin(), details->second.end()});
 }
 
-std::string Reason(const grpc::Status& status) {
-  std::string text = status.error_message();
-  if (text.starts_with(kNoMemberHere)) return text;
+bool IsClosedByServer(const absl::Status& status) {
+  const std::string_view text = Message(status);
+  return Contains(text, "Socket closed") || Contains(text, "Connection reset by peer") ||
+         Contains(text, "Broken pipe") || Contains(text, "Endpoint read failed");
+}
+
+bool IsTlsAlert(const absl::Status& status) {
+  return Contains(Message(status), " alert ") || Contains(Message(status), "Unwrap failed");
+}
+
+std::string Reason(const absl::Status& status) {
+  std::string text(Message(status));
+  if (kErrorDetailsTag.IsOn(status)) return text;
   if (Contains(text, "http1.x server")) {
     return "the server speaks HTTP/1.1 instead of gRPC; use a member's client port (2379 by "
            "default), not its admin port";
@@ -58,46 +107,23 @@ std::string Reason(const grpc::Status& status) {
     const size_t at = text.rfind(": ");
     return at == std::string::npos ? text : text.substr(at + 2);
   }
-  if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) return "request timed out";
+  if (absl::IsDeadlineExceeded(status)) return "request timed out";
   return text.empty() ? "no answer" : text;
 }
 
-RetryDecision ClassifyError(Kind kind, Code code, std::string_view text) {
-  constexpr RetryDecision kRetry{.outcome = WriteOutcome::kNotDone, .retry = true};
-  constexpr RetryDecision kRejected{.outcome = WriteOutcome::kNotDone, .retry = false};
-  if (code == Code::kOk) return {.outcome = WriteOutcome::kDone, .retry = false};
-  // "Too many requests" is safe to retry. Match the text, because etcd sends the code Unknown.
-  if (text == api::Error::kTooManyRequests.text) return kRetry;
-  if (kind == Kind::kRead) {
-    return code == Code::kUnavailable || code == Code::kDeadlineExceeded ? kRetry : kRejected;
-  }
-  switch (code) {
-    case Code::kInvalidArgument:
-    case Code::kNotFound:
-    case Code::kAlreadyExists:
-    case Code::kPermissionDenied:
-    case Code::kUnauthenticated:
-    case Code::kResourceExhausted:
-    case Code::kFailedPrecondition:
-    case Code::kOutOfRange:
-    case Code::kUnimplemented:
-    case Code::kDataLoss:  // "corrupt cluster": the CORRUPT alarm rejects all writes.
-      return kRejected;
-    case Code::kUnavailable:
-      // Retry these errors, because the server sends them before it appends to the Raft log.
-      if (text == api::Error::kNoLeader.text || text.starts_with(kNoMemberHere) ||
-          text.starts_with(kCannotVerifyToken) ||
-          text == api::Error::kNotSupportedForLearner.text ||
-          text == api::Error::kCorruptMember.text) {
-        return kRetry;
-      }
-      // Retry, because the server had just closed the connection and gRPC never sent the request.
-      if (text.starts_with(kNoConnection)) return kRetry;
-      if (text == api::Error::kUnhealthy.text) return kRejected;
-      [[fallthrough]];
-    default:
-      return {.outcome = WriteOutcome::kUnknown, .retry = false};
-  }
+RetryDecision ClassifyError(Kind kind, const absl::Status& error) {
+  if (error.ok()) return {.outcome = WriteOutcome::kDone, .retry = false};
+  const ErrorDetails details = DetailsOf(error);
+  const bool not_applied =
+      kErrorDetailsTag.IsOn(error) ? IsNotApplied(details) : IsRejection(error);
+  if (kind == Kind::kWrite && !not_applied)
+    return {.outcome = WriteOutcome::kUnknown, .retry = false};
+  const bool is_overloaded = details.reason() == ErrorDetails::REASON_OVERLOADED &&
+                             api::FindEtcdError(Message(error)) != nullptr;
+  const bool is_unavailable =
+      absl::IsUnavailable(error) && details.reason() != ErrorDetails::REASON_WRONG_STATE;
+  return {.outcome = WriteOutcome::kNotDone,
+          .retry = is_overloaded || is_unavailable || absl::IsDeadlineExceeded(error)};
 }
 
 }  // namespace kv::client

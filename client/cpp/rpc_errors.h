@@ -1,27 +1,24 @@
 // Interprets the errors of gRPC and of servers.
 #pragma once
 
+#include <grpcpp/client_context.h>
 #include <grpcpp/support/status.h>
 
 #include <string>
-#include <string_view>
 
 #include "absl/status/status.h"
 
 namespace kv::client {
 
-// Returned by a kvd process that is not a member yet (server/api/services/waiting_port.h). The
-// request had no effect.
-inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
+// Converts the status of a finished call, and attaches the details that a member sent with it
+// (proto/error_details.h). If an error has no message, it adds one.
+absl::Status ToStatus(const grpc::Status& status, const grpc::ClientContext& context);
 
-inline bool Contains(std::string_view text, std::string_view part) {
-  return text.find(part) != std::string_view::npos;
-}
-
-// Converts a gRPC status. If an error has no message, it adds one.
-absl::Status ToStatus(const grpc::Status& status);
+// Whether gRPC reports that the server closed the connection, or that the TLS session failed.
+bool IsClosedByServer(const absl::Status& status);
+bool IsTlsAlert(const absl::Status& status);
 
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
-std::string Reason(const grpc::Status& status);
+std::string Reason(const absl::Status& status);
 
 }  // namespace kv::client

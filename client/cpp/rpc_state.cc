@@ -5,8 +5,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
-#include "client/cpp/rpc_errors.h"
-#include "proto/etcd/errors.h"
+#include "proto/error_details.h"
 
 namespace kv::client {
 namespace {
@@ -30,16 +29,16 @@ absl::Status CheckToken(const std::string& token) {
       bad - token.begin() + 1, static_cast<unsigned char>(*bad));
 }
 
-absl::Status RpcClient::State::StatusFrom(const grpc::Status& status) const {
-  const bool learner = status.error_message() == api::Error::kNotSupportedForLearner.text;
-  if (learner && endpoints.size() > 1) return absl::UnavailableError(status.error_message());
-  return ToStatus(status);
+absl::Status RpcClient::State::StatusFrom(const absl::Status& status) const {
+  if (ReasonOf(status) != ErrorDetails::REASON_LEARNER || endpoints.size() == 1) return status;
+  return WithTagsOf(status, Unavailable(Message(status)));
 }
 
-bool RpcClient::State::TokenIsStale(const std::string& text) const {
+bool RpcClient::State::TokenIsStale(const absl::Status& status) const {
   if (options.user.empty() && options.token_file.empty()) return false;
-  return text == api::Error::kInvalidAuthToken.text || text == api::Error::kAuthOldRevision.text ||
-         text == api::Error::kUserEmpty.text;
+  const ErrorDetails::Reason reason = ReasonOf(status);
+  return reason == ErrorDetails::REASON_TOKEN_INVALID ||
+         reason == ErrorDetails::REASON_CREDENTIALS_MISSING;
 }
 
 void RpcClient::State::ForgetToken(const std::string& rejected) {

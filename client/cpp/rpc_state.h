@@ -43,11 +43,11 @@ struct RpcClient::State {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
   }
 
-  // Converts a gRPC status. If there are other endpoints, "not supported for learner" becomes
-  // Unavailable, so that calls and streams fail over.
-  absl::Status StatusFrom(const grpc::Status& status) const;
+  // If there are other endpoints, turns "not supported for learner" into Unavailable,
+  // so that calls and streams fail over.
+  absl::Status StatusFrom(const absl::Status& status) const;
 
-  bool TokenIsStale(const std::string& text) const;
+  bool TokenIsStale(const absl::Status& status) const;
   // Clears the rejected token, unless another call has already replaced it.
   void ForgetToken(const std::string& rejected);
   // Adds the auth token, if there is one, to the metadata of `context`, and returns the token.

@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "client/cpp/grpc_types.h"
 #include "client/cpp/rpc_client.h"
+#include "client/cpp/rpc_errors.h"
 #include "client/cpp/rpc_state.h"
 
 namespace kv::client {
@@ -109,8 +110,9 @@ absl::Status RpcClient::Stream::Finish() {
   call_->queue.Shutdown();
   Await(-1);  // No operation has this tag, so this drains the queue.
   if (!call_->status.ok() && !call_->canceled) state_->FailOverFrom(endpoint_);
-  if (state_->TokenIsStale(call_->status.error_message())) state_->ForgetToken(call_->token);
-  return state_->StatusFrom(call_->status);
+  const absl::Status status = ToStatus(call_->status, call_->context);
+  if (state_->TokenIsStale(status)) state_->ForgetToken(call_->token);
+  return state_->StatusFrom(status);
 }
 
 void RpcClient::Stream::Cancel() {
@@ -140,6 +142,7 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
     if (absl::IsDeadlineExceeded(status) && !last_error.empty()) {
       status = absl::DeadlineExceededError("context deadline exceeded; last error: " + last_error);
     }
+    status = WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, std::move(status));
     const WriteOutcome outcome = status.ok() ? WriteOutcome::kDone : WriteOutcome::kNotDone;
     return CallResult<std::string>{
         .status = std::move(status), .outcome = outcome, .endpoint = endpoint};
@@ -167,8 +170,8 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
       if (absl::Status error = each(*message); !error.ok()) return answer(error, endpoint);
     }
     const absl::Status status = stream.Finish();
-    const bool should_retry = !got_response && Clock::now() < start_deadline &&
-                              ClassifyError(Kind::kRead, status.code(), Message(status)).retry;
+    const bool should_retry =
+        !got_response && Clock::now() < start_deadline && ClassifyError(Kind::kRead, status).retry;
     if (!should_retry) return answer(status, endpoint);
     last_error = Message(status);
     std::this_thread::sleep_until(std::min(start_deadline, Clock::now() + backoff));

@@ -6,7 +6,7 @@ kv_module(kvctl COLD
   SRCS output/config_tree.cc output/go_text.cc output/json_lines.cc output/output.cc output/readable.cc output/table.cc
        output/tree.cc
        files/owner_env.cc
-       cli/arguments.cc cli/contexts.cc cli/environment.cc cli/etcd_quirks.cc cli/global_flags.cc cli/parser.cc
+       cli/arguments.cc cli/contexts.cc cli/environment.cc cli/etcd_quirks.cc cli/exit_codes.cc cli/global_flags.cc cli/parser.cc
        cli/password.cc cli/periodic.cc cli/printing.cc cli/progress_line.cc cli/signals.cc cli/suggestions.cc
        cli/terminal.cc
        remote/call_errors.cc remote/connection_flags.cc remote/discovery.cc remote/key_changes.cc remote/pages.cc

@@ -96,12 +96,15 @@ void DescribeProcess(Node* node, const PortSecurity* security,
   node->DescribeTasks(status);
   status.set_weak_peer_port(security->WhyPeerPortIsWeaker(node->store().users()->enabled));
   for (const std::string& warning : security->warnings()) {
-    if (warning != status.weak_peer_port()) status.add_warnings(warning);
+    if (warning == status.weak_peer_port()) continue;
+    if (security->RevealsWeakness(warning)) status.add_private_warnings(status.warnings_size());
+    status.add_warnings(warning);
   }
   const MembershipStatus membership = node->membership_status();
   for (const std::string& warning : membership.warnings) status.add_warnings(warning);
   *status.mutable_disk_health() = membership.disk;
   if (const auto hang = FindDiskHang()) {
+    status.set_disk_hang_warning(status.warnings_size());
     status.add_warnings("slow disk: " + hang->text + "; check the disk");
   }
   for (const tls::Credentials* port : {security->client(), security->peer()}) {
@@ -180,6 +183,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                              const cluster::NodeStatus& node_status) mutable {
       kvd::v1::NodeStatusResponse response = OwnNodeStatus(*node, node_status);
       for (const std::string& warning : security->warnings()) response.add_warnings(warning);
+      response.set_stalled(node->store().health() == raft::Health::kStalled);
       response.set_has_peer_secret(security->peer() != nullptr && security->peer()->has_secret());
       caller.Answer(std::move(response));
     });

@@ -192,6 +192,12 @@ std::vector<std::string> PortSecurity::warnings() const {
   return all;
 }
 
+bool PortSecurity::RevealsWeakness(const std::string& warning) const {
+  const MutexLock lock(mutex_);
+  // A warning that has changed since it was read counts as one that does.
+  return std::ranges::count(warnings_, warning) == 0;
+}
+
 void PortSecurity::InspectPeerPort() {
   std::string open_peer_port = DescribeOpenPeerPort();
   std::string shared_ca = DescribeSharedCa();
@@ -216,8 +222,7 @@ std::string PortSecurity::WhyPeerPortIsWeaker(bool auth_enabled) const {
   return has_users || rejects_some_certificates ? shared_ca_ : "";
 }
 
-// Returns a warning if unauthenticated callers can use the peer port. Like DescribeSharedCa's, it
-// must begin with "the peer port", which hides it from anonymous callers (RemovePrivateFacts).
+// Returns a warning if unauthenticated callers can use the peer port.
 std::string PortSecurity::DescribeOpenPeerPort() const {
   for (const Url& url : config_.listen_peer_urls) {
     if (config_.HasPeerSecret()) {

@@ -45,6 +45,8 @@ class PortSecurity {
   const tls::Credentials* client() const { return client_.get(); }
   const tls::Credentials* peer() const { return peer_.get(); }
   std::vector<std::string> warnings() const;  // Thread-safe.
+  // Whether this one of the warnings() tells how to get into the peer port.
+  bool RevealsWeakness(const std::string& warning) const;
   // With discovery, anyone who gets through the peer port can join and receives all data. If that
   // is easier than getting through the client port, returns the warning that says why, and
   // otherwise "". `auth_enabled` is the state of the store. Thread-safe.

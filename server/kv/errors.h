@@ -7,6 +7,7 @@
 #include "absl/status/status.h"
 #include "base/status.h"
 #include "base/status_tag.h"
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 
 namespace kv {
@@ -35,8 +36,11 @@ inline absl::Status LeaseHasMoreError() {
 inline absl::Status PermissionDeniedError() { return ToStatus(api::Error::kPermissionDenied); }
 // The error for a read whose response is too large for a message.
 inline absl::Status TooLargeError(uint64_t bytes_max) {
-  return ResourceExhausted("the response is larger than {} bytes; set a limit, or use RangeStream",
-                           bytes_max);
+  return WithReason(
+      ErrorDetails::REASON_RESPONSE_TOO_LARGE,
+      ResourceExhausted("the response is larger than {} bytes; set a limit, or use RangeStream",
+                        bytes_max),
+      bytes_max);
 }
 
 }  // namespace kv

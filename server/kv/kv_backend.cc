@@ -13,6 +13,7 @@
 #include "base/check.h"
 #include "base/runtime/completion.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/errors.h"
 #include "storage/disk/disk_error.h"
@@ -234,7 +235,9 @@ void KvBackend::Reclaim(Mvcc::Space space) {
 
 absl::StatusOr<View> KvBackend::Checkpoint(const std::string& path) {
   if (!mvcc()->database().HasRoomToFlush()) {
-    return ResourceExhausted("cannot copy the state: not enough disk space to flush it first");
+    return WithReason(
+        ErrorDetails::REASON_STORE_FULL,
+        ResourceExhausted("cannot copy the state: not enough disk space to flush it first"));
   }
   // Verify the checksums of newly written large values. A restore has no options_.corruption and
   // skips this, because a single corrupt value must not make it fail.

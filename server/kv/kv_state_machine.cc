@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/coverage.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "proto/internal/parse.h"
@@ -103,10 +104,11 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
     return InvalidArgument("malformed command: it cannot be decoded; nothing was changed");
   }
   if (command->min_version > cluster_version) {
-    return InvalidArgument(
-        "malformed command: it needs cluster version {}, but the cluster is at version {}; nothing "
-        "was changed",
-        command->min_version, cluster_version);
+    return WithReason(ErrorDetails::REASON_CLUSTER_VERSION_TOO_LOW,
+                      InvalidArgument("malformed command: it needs cluster version {}, but the "
+                                      "cluster is at version {}; nothing "
+                                      "was changed",
+                                      command->min_version, cluster_version));
   }
   return absl::OkStatus();
 }

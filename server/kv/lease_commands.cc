@@ -6,6 +6,7 @@
 
 #include "base/coverage.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/errors.h"
@@ -176,10 +177,13 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
   const int64_t of_others = static_cast<int64_t>(total) - owned;
   const int64_t share = std::max<int64_t>(kSharedLeases - of_others, 0) / 2;
   if (owned < share) return absl::OkStatus();
-  return ResourceExhausted(
-      "too many leases: user {} owns {}, and its share is {}; revoke unused leases, or ask an "
-      "administrator to check `kvctl lease owners`",
-      user, owned, share);
+  return WithReason(
+      ErrorDetails::REASON_LIMIT_REACHED,
+      ResourceExhausted(
+          "too many leases: user {} owns {}, and its share is {}; revoke unused leases, or ask an "
+          "administrator to check `kvctl lease owners`",
+          user, owned, share),
+      share);
 }
 
 size_t CountClientLeases(const Mvcc& store) {

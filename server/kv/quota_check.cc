@@ -6,7 +6,7 @@
 #include "absl/strings/escaping.h"
 #include "base/status.h"
 #include "base/text.h"
-#include "proto/error_texts.h"
+#include "proto/error_details.h"
 
 namespace kv {
 namespace {
@@ -16,16 +16,18 @@ bool ExceedsLimit(int64_t usage, int64_t limit) { return limit > 0 && usage > li
 absl::Status QuotaError(const std::string& prefix, std::string_view why, std::string_view advice,
                         std::string_view flag) {
   return kQuotaExceededTag.AddTo(
-      ResourceExhausted(
-          "quota exceeded for prefix \"{}\": {}{}{}, or ask an administrator to raise {} with "
-          "\"kvctl quota set\"",
-          absl::CHexEscape(prefix), why, kAdviceSeparator, advice, flag),
+      ResourceExhausted("quota exceeded for prefix \"{}\": {}; nothing was changed; {}, or ask an "
+                        "administrator to raise {} with "
+                        "\"kvctl quota set\"",
+                        absl::CHexEscape(prefix), why, advice, flag),
       prefix);
 }
 
-absl::Status UsageError(const Quota& quota, std::string_view usage, std::string_view advice,
-                        const std::string& flag) {
-  return kQuotaUsageTag.AddTo(QuotaError(quota.prefix, usage, advice, flag), flag);
+absl::Status UsageError(const Quota& quota, int64_t limit, std::string_view usage,
+                        std::string_view advice, const std::string& flag) {
+  return kQuotaUsageTag.AddTo(WithReason(ErrorDetails::REASON_QUOTA_EXCEEDED,
+                                         QuotaError(quota.prefix, usage, advice, flag), limit),
+                              flag);
 }
 
 absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& usage, int64_t needed) {
@@ -39,7 +41,7 @@ absl::Status BytesError(const Quotas::Entry& quota, const QuotaUsage& usage, int
   } else if (usage.live_bytes + needed > quota.bytes) {
     advice = "delete keys and compact the history";
   }
-  return UsageError(quota,
+  return UsageError(quota, quota.bytes,
                     fmt::format("it uses {} of {} bytes, and the request needs {} more; {}",
                                 usage.bytes(), quota.bytes, needed, history_note),
                     advice, "--bytes");
@@ -66,7 +68,7 @@ absl::Status CheckDemand(const Quotas::Entry& quota, const QuotaUsage& usage,
   if (added_keys <= 0 || !ExceedsLimit(usage.keys + added_keys, quota.keys)) {
     return absl::OkStatus();
   }
-  return UsageError(quota,
+  return UsageError(quota, quota.keys,
                     fmt::format("it has {} of {} keys, and the request adds {}", usage.keys,
                                 quota.keys, added_keys),
                     "delete keys", "--keys");
@@ -112,15 +114,20 @@ absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes) {
 }
 
 absl::Status RateError(const Quota& quota) {
-  return QuotaError(quota.prefix, fmt::format("{} {}", kRateLimitText, quota.writes_per_second),
-                    "retry later", "--writes-per-second");
+  return WithReason(
+      ErrorDetails::REASON_RATE_LIMITED,
+      QuotaError(quota.prefix,
+                 fmt::format("its limit of writes per second is {}", quota.writes_per_second),
+                 "retry later", "--writes-per-second"),
+      quota.writes_per_second);
 }
 
 absl::Status HideQuotaUsage(const Permissions& permissions, absl::Status error) {
   const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
   const std::optional<std::string> flag = kQuotaUsageTag.SubjectOf(error);
   if (!prefix || !flag || MaySeeQuotaUsage(permissions, *prefix)) return error;
-  return QuotaError(*prefix, "the request does not fit", "delete keys", *flag);
+  return WithReason(ErrorDetails::REASON_QUOTA_EXCEEDED,
+                    QuotaError(*prefix, "the request does not fit", "delete keys", *flag));
 }
 
 bool MaySeeQuotaUsage(const Permissions& permissions, const std::string& prefix) {

@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/encode.h"
 
@@ -317,9 +318,11 @@ absl::Status RangePages::Sort() {
   sorted_ = std::make_unique<RangeResponse>();
   const absl::Status status = AnswerRange(ReadSource(view_), *request_, sort_bytes_max_, *sorted_);
   if (absl::IsResourceExhausted(status)) {
-    return ResourceExhausted(
-        "sorting the range needs more than {} bytes; set a limit, or remove the sort target",
-        sort_bytes_max_);
+    return WithReason(
+        ErrorDetails::REASON_TOO_MUCH_WORK,
+        ResourceExhausted(
+            "sorting the range needs more than {} bytes; set a limit, or remove the sort target",
+            sort_bytes_max_));
   }
   RETURN_IF_ERROR(status);
   for (const mvccpb::KeyValue& kv : sorted_->kvs()) sorted_bytes_ += BytesOf(kv);

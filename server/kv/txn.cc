@@ -12,6 +12,7 @@
 #include "absl/container/inlined_vector.h"
 #include "base/coverage.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 
@@ -41,33 +42,46 @@ class CommandWork {
   absl::Status AddKeys(int64_t keys) {
     keys_ += keys;
     if (!limits_ || keys_ <= limits_->keys) return absl::OkStatus();
-    return ResourceExhausted(
-        "the request compares or deletes more than {} keys (the per-request limit); nothing "
-        "was changed; use smaller ranges, or delete them with \"kvctl del --in-parts\"",
+    return WithReason(
+        ErrorDetails::REASON_TOO_MUCH_WORK,
+        ResourceExhausted(
+            "the request compares or deletes more than {} keys (the per-request limit); nothing "
+            "was changed; use smaller ranges, or delete them with \"kvctl del --in-parts\"",
+            limits_->keys),
         limits_->keys);
   }
   absl::Status Delete(std::string_view key, const RecordView& record) {
     deletion_bytes_ += MemoryToDelete(key, record);
     if (!counts_bytes() || deletion_bytes_ <= *limits_->deletion_bytes) return absl::OkStatus();
-    return ResourceExhausted(
-        "deleting these keys needs more than {} bytes of memory (the per-request limit); nothing "
-        "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+    return WithReason(
+        ErrorDetails::REASON_TOO_MUCH_WORK,
+        ResourceExhausted(
+            "deleting these keys needs more than {} bytes of memory (the per-request limit); "
+            "nothing "
+            "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+            *limits_->deletion_bytes),
         *limits_->deletion_bytes);
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();
     if (!limits_ || kept_bytes_ <= kIgnoreValueBytesMax) return absl::OkStatus();
-    return ResourceExhausted(
-        "the transaction rewrites more than {} bytes of values with ignore_value (the "
-        "per-transaction limit); nothing was changed; split it into smaller ones",
+    return WithReason(
+        ErrorDetails::REASON_TOO_MUCH_WORK,
+        ResourceExhausted(
+            "the transaction rewrites more than {} bytes of values with ignore_value (the "
+            "per-transaction limit); nothing was changed; split it into smaller ones",
+            kIgnoreValueBytesMax),
         kIgnoreValueBytesMax);
   }
   absl::Status CompareBytes(uint64_t bytes) {
     compared_bytes_ += bytes;
     if (!limits_ || compared_bytes_ <= kComparedBytesMax) return absl::OkStatus();
-    return ResourceExhausted(
-        "the transaction compares more than {} bytes of keys and values (the per-transaction "
-        "limit); nothing was changed; compare revisions, or use smaller ranges",
+    return WithReason(
+        ErrorDetails::REASON_TOO_MUCH_WORK,
+        ResourceExhausted(
+            "the transaction compares more than {} bytes of keys and values (the per-transaction "
+            "limit); nothing was changed; compare revisions, or use smaller ranges",
+            kComparedBytesMax),
         kComparedBytesMax);
   }
 
@@ -469,15 +483,22 @@ class ReplyEstimate {
     ASSIGN_OR_RETURN(const RangeSize size,
                      MeasureRange(at > 0 ? view_.AtRevision(at) : view_, request, left_));
     if (size.bytes > left_.bytes) {
-      return ResourceExhausted(
-          "the response would be larger than {} bytes (the limit for write requests); nothing was "
-          "changed; use smaller ranges, omit prev_kv, or delete with \"kvctl del --in-parts\"",
+      return WithReason(
+          ErrorDetails::REASON_RESPONSE_TOO_LARGE,
+          ResourceExhausted(
+              "the response would be larger than {} bytes (the limit for write requests); nothing "
+              "was "
+              "changed; use smaller ranges, omit prev_kv, or delete with \"kvctl del --in-parts\"",
+              bytes_max_),
           bytes_max_);
     }
     if (size.keys > left_.keys) {
-      return ResourceExhausted(
-          "the request scans more than {} keys (the limit for write requests); nothing was "
-          "changed; use smaller ranges, or delete with \"kvctl del --in-parts\"",
+      return WithReason(
+          ErrorDetails::REASON_TOO_MUCH_WORK,
+          ResourceExhausted(
+              "the request scans more than {} keys (the limit for write requests); nothing was "
+              "changed; use smaller ranges, or delete with \"kvctl del --in-parts\"",
+              kReadRowsMax),
           kReadRowsMax);
     }
     left_.bytes -= size.bytes;

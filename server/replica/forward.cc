@@ -5,6 +5,7 @@
 
 #include "absl/strings/cord.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/internal/peer.pb.h"
 
 namespace kv {
@@ -51,6 +52,8 @@ std::string Encode(std::vector<ProposalResult> results) {
       out->set_status_message(result.reply.status.message().data(),
                               result.reply.status.message().size());
       result.reply.status.ForEachPayload([out](auto tag, const absl::Cord& subject) {
+        (*out->mutable_status_tags())[std::string(tag)] = std::string(subject);
+        if (tag == kErrorDetailsTag.name) return;
         out->set_status_tag(std::string(tag));
         out->set_status_subject(std::string(subject));
       });
@@ -81,6 +84,9 @@ std::optional<std::vector<ProposalResult>> DecodeProposalResults(std::string_vie
     }
     if (!answer.status_tag().empty()) {
       result.reply.status.SetPayload(answer.status_tag(), absl::Cord(answer.status_subject()));
+    }
+    for (const auto& [tag, subject] : answer.status_tags()) {
+      result.reply.status.SetPayload(tag, absl::Cord(subject));
     }
     result.reply.body = std::move(*answer.mutable_body());
     result.position = {.index = answer.position().index(), .term = answer.position().term()};

@@ -14,6 +14,7 @@
 #include "absl/status/statusor.h"
 #include "base/entry.h"
 #include "base/status_tag.h"
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 #include "server/raft/members.h"
 #include "server/raft/message.h"
@@ -43,7 +44,8 @@ Reply ReplyWithRevision(int64_t revision, Response response) {
 // The error for a command that took effect, but whose response cannot be sent. Its code is UNKNOWN,
 // because clients conclude from codes such as RESOURCE_EXHAUSTED that nothing happened.
 inline absl::Status AppliedWithoutResponse(std::string_view why) {
-  return absl::UnknownError("the request was applied, but " + std::string(why));
+  return WithReason(ErrorDetails::REASON_RESPONSE_LOST,
+                    absl::UnknownError("the request was applied, but " + std::string(why)));
 }
 
 // The error for a request that a corrupt member cannot serve. Clients may try another member.

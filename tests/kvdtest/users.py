@@ -4,11 +4,13 @@ import base64
 import json
 import subprocess
 
+from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from kvdtest.grpc_client import DATA, Connection, envelope, frame
-from kvdtest.protos import request_for
+from kvdtest.protos import message_class, request_for
 
+TRAILER = "kvd-error-bin"
 READ, WRITE, READWRITE = range(3)
 DENIED = "etcdserver: permission denied"
 ANONYMOUS = "etcdserver: user name is empty"
@@ -45,6 +47,14 @@ class Client:
         """Returns the first answer: a message, or the text of an error."""
         with self.open(method, fields) as connection:
             return connection.read_answer()
+
+    def error(self, method, /, **fields):
+        """Makes a call that must fail, and returns its kvd.v1.ErrorDetails as they look in JSON."""
+        with self.open(method, fields) as connection:
+            while not isinstance(connection.read_answer(), str):
+                pass
+            details = message_class("kvd.v1.ErrorDetails").FromString(base64.b64decode(connection.headers[TRAILER]))
+        return MessageToDict(details, preserving_proto_field_name=True)
 
     def do(self, method, /, **fields):
         answer = self.ask(method, **fields)

@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/lessor.h"
@@ -216,11 +217,11 @@ Answer Decode(Kind kind, const std::string& bytes) {
 
 // Errors that promise that a write has not happened, and say nothing about the store.
 bool IsNotServed(const absl::Status& status) {
-  using api::Error;
-  return std::ranges::any_of(
-      std::array{Error::kNoLeader, Error::kTooManyRequests, Error::kLeaderChanged, Error::kStopped,
-                 Error::kNotSupportedForLearner},
-      [&status](api::EtcdError error) { return status == api::ToStatus(error); });
+  const ErrorDetails details = DetailsOf(status);
+  const ErrorDetails::Reason reason = details.reason();
+  return status != ConnectionBroke() && IsNotApplied(details) &&
+         (absl::IsUnavailable(status) || reason == ErrorDetails::REASON_OVERLOADED ||
+          reason == ErrorDetails::REASON_LEARNER);
 }
 
 Answer RefusalOf(const absl::Status& status) {
@@ -302,7 +303,7 @@ void History::Finish(OperationId id, const absl::Status& status, const std::stri
   Operation& operation = operations_[id - 1];
   if (operation.request.method != NativeMethod::kNone) {
     DecodeNative(status, response, operation);
-  } else if (IsNotServed(status) || status == CorruptMemberError() || IsDiskError(status)) {
+  } else if (IsNotServed(status) || IsDiskError(status)) {
     operation.outcome = Outcome::kRefused;
   } else if (!absl::IsUnavailable(status)) {
     operation.outcome = Outcome::kAnswered;

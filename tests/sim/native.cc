@@ -9,7 +9,7 @@
 #include "absl/strings/match.h"
 #include "base/check.h"
 #include "base/status.h"
-#include "storage/disk/disk_error.h"
+#include "proto/error_details.h"
 #include "tests/sim/backup_checker.h"
 
 namespace kv::sim {
@@ -119,20 +119,27 @@ Answer DecodeNativeResponse(const std::string& bytes, Operation& operation) {
   return DecodeNativeScan(bytes, operation);
 }
 
-bool IsFailedCondition(const Request& request, const absl::Status& status) {
-  return absl::IsFailedPrecondition(status) &&
-         std::ranges::any_of(request.conditions, [&status](const Condition& condition) {
-           return absl::StrContains(status.message(), condition.key);
-         });
-}
-
-// Whether the error promises that nothing was applied, and says nothing about the keys.
-bool IsNotApplied(const Request& request, const absl::Status& status) {
-  const bool needs_upgrade =
-      std::ranges::any_of(request.then, [](const Request& part) { return part.ttl > 0; });
-  return absl::IsUnavailable(status) || absl::IsResourceExhausted(status) ||
-         absl::IsDataLoss(status) || IsDiskError(status) ||
-         (needs_upgrade && absl::IsFailedPrecondition(status));
+// Whether the error turns the request away, and says nothing about the keys.
+bool IsTurnedAway(ErrorDetails::Reason reason) {
+  constexpr ErrorDetails::Reason kReasons[] = {ErrorDetails::REASON_NO_LEADER,
+                                               ErrorDetails::REASON_LEADER_CHANGED,
+                                               ErrorDetails::REASON_STOPPING,
+                                               ErrorDetails::REASON_NOT_READY,
+                                               ErrorDetails::REASON_NO_MEMBER,
+                                               ErrorDetails::REASON_LEARNER,
+                                               ErrorDetails::REASON_TIMED_OUT,
+                                               ErrorDetails::REASON_CANCELED,
+                                               ErrorDetails::REASON_OVERLOADED,
+                                               ErrorDetails::REASON_STORE_FULL,
+                                               ErrorDetails::REASON_QUOTA_EXCEEDED,
+                                               ErrorDetails::REASON_RATE_LIMITED,
+                                               ErrorDetails::REASON_TOO_MUCH_WORK,
+                                               ErrorDetails::REASON_MEMBER_CORRUPT,
+                                               ErrorDetails::REASON_DISK_ERROR,
+                                               ErrorDetails::REASON_CLUSTER_CORRUPT,
+                                               ErrorDetails::REASON_CLUSTER_VERSION_TOO_LOW,
+                                               ErrorDetails::REASON_INTERNAL};
+  return std::ranges::count(kReasons, reason) > 0;
 }
 
 std::vector<std::string> KeysWithTtl(const KvStore& store, Revision revision) {
@@ -209,20 +216,21 @@ void DecodeNative(const absl::Status& status, const std::string& response, Opera
   }
   const bool reads_one_key =
       request.method == NativeMethod::kGet || request.method == NativeMethod::kGetTtl;
+  const ErrorDetails::Reason reason = ReasonOf(status);
   operation.outcome = Outcome::kAnswered;
   if (status.ok()) {
     operation.answer = DecodeNativeResponse(response, operation);
-  } else if (IsFailedCondition(request, status) || (reads_one_key && absl::IsNotFound(status))) {
+  } else if (status == ConnectionBroke() || !IsNotApplied(DetailsOf(status))) {
+    operation.outcome = Outcome::kUnknown;
+  } else if (reason == ErrorDetails::REASON_CONDITION_FAILED ||
+             (reads_one_key && reason == ErrorDetails::REASON_KEY_NOT_FOUND)) {
     operation.answer = {};
-  } else if (absl::IsNotFound(status) && std::ranges::any_of(request.then, &Request::keeps_lease)) {
+  } else if (reason == ErrorDetails::REASON_KEY_NOT_FOUND) {
     operation.answer = {.refusal = Refusal::kKeyNotFound};
   } else if (absl::IsOutOfRange(status) && request.revision != 0) {
-    const bool compacted = absl::StrContains(status.message(), "compacted");
+    const bool compacted = reason == ErrorDetails::REASON_COMPACTED;
     operation.answer.refusal = compacted ? Refusal::kCompacted : Refusal::kFuture;
-  } else if (status == ConnectionBroke() || absl::IsDeadlineExceeded(status) ||
-             absl::IsUnknown(status)) {
-    operation.outcome = Outcome::kUnknown;
-  } else if (IsNotApplied(request, status) ||
+  } else if (IsTurnedAway(reason) ||
              (request.method == NativeMethod::kScan && absl::IsOutOfRange(status))) {
     // A compaction can overtake a scan of the latest revision.
     operation.outcome = Outcome::kRefused;

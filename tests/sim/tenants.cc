@@ -34,7 +34,7 @@ bool WasMadeBefore(const absl::Status& status) {
   return std::ranges::any_of(
       std::array{Error::kUserAlreadyExists, Error::kRoleAlreadyExists, Error::kUserNotFound,
                  Error::kRoleNotGranted},
-      [&status](api::EtcdError error) { return status == api::ToStatus(error); });
+      [&status](api::EtcdError error) { return Message(status) == error.text; });
 }
 
 }  // namespace

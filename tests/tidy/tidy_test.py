@@ -1,8 +1,8 @@
 """Checks the layering of the source tree, and a few rules for single lines.
 
 The three tables below say which folder may include which. CMake's library dependencies have the same directions, but
-they don't cover headers. Code that must be deterministic may not use clocks, random numbers or threads, and only the
-code that classifies RocksDB's errors may search the text of an error.
+they don't cover headers. Code that must be deterministic may not use clocks, random numbers or threads, and an error's
+text may be searched only for what etcd, gRPC or RocksDB define.
 """
 
 import re
@@ -98,13 +98,14 @@ POISON = re.compile(
     r"std::uniform_\w+_distribution|gettimeofday|clock_gettime)\b"
 )
 
-# An error gets a type or a tag where it enters the server (storage/disk/disk_error.h, base/status_tag.h). etcd's
-# errors are the exception, because their texts are what identifies them.
-CLASSIFIES_ERRORS = ("storage/disk/", "storage/db/")
+# An error gets a reason, a type or a tag where it is created or enters kvd (proto/error_details.h, base/status_tag.h).
+# Other programs' errors have only their text. etcd's are in proto/etcd/errors.h, and these files classify the rest.
+CLASSIFIES_ERRORS = ("storage/disk/", "storage/db/", "client/cpp/rpc_errors.cc")
+ERROR_TEXT = r"(\b(Message|Text|ErrorText|TextForClients)\([\w.>()-]+\)|[.>](error_)?message\(\))"
 SEARCHES_ERROR = re.compile(
     r"strerror\(E[A-Z]+\)|"
-    r"(\bMessage\([\w.>()-]+\)|\.message\(\))(\.(find|starts_with|ends_with)\(| [!=]= (?!.*\.text\b))|"
-    r"(StrContains|StartsWith|EndsWith)\([^,]*[mM]essage\("
+    rf"({ERROR_TEXT}(\.(r?find|starts_with|ends_with)\(| [!=]= )|(Contains|StartsWith|EndsWith)\([^,]*{ERROR_TEXT})"
+    r"(?!.*Error::k\w+\.text\b|kRejections)"
 )
 
 SOURCE_FOLDERS = [*FOUNDATION, "server", "client", "tests"]
@@ -163,10 +164,24 @@ def check(files):
                 faults.append(f"{where}: ctest runs only the cases in files named *_test.cc")
             elif is_pure and (match := POISON.search(line.split("//")[0])):
                 faults.append(f"{where}: this folder may not use {match.group(1)}; use Runtime instead")
-            elif path.startswith(("server/", "storage/")) and not path.startswith(CLASSIFIES_ERRORS):
+            elif not path.startswith("tests/") and not path.startswith(CLASSIFIES_ERRORS):
                 if SEARCHES_ERROR.search(line):
-                    faults.append(f"{where}: decide by the type or the tag of the error, not by its text")
+                    faults.append(f"{where}: decide by the reason or the tag of the error, not by its text")
     return faults
+
+
+@pytest.mark.parametrize(
+    ("line", "allowed"),
+    [
+        ('if (absl::StrContains(answer.status.message(), "not applied")) {', False),
+        ("return Text(status).find(kRateLimit) != std::string::npos;", False),
+        ("if (status.error_message().starts_with(kNoMember)) return;", False),
+        ('if (Message(pair.status()) == "too slow") return;', False),
+        ("if (Message(status) == api::Error::kNoLeader.text) return;", True),
+    ],
+)
+def test_only_etcds_texts_may_decide(line, allowed):
+    assert (SEARCHES_ERROR.search(line) is None) == allowed
 
 
 @pytest.mark.parametrize(

@@ -27,19 +27,21 @@ pkg_check_modules(kvd_utf8proc REQUIRED IMPORTED_TARGET libutf8proc)
 
 set(base_sources file.cc text.cc url.cc x509/certificates.cc x509/chain.cc x509/names.cc)
 list(TRANSFORM base_sources PREPEND ${PROJECT_SOURCE_DIR}/base/)
-add_library(kvd_client STATIC ${client_sources} ${base_sources})
+add_library(kvd_client STATIC ${client_sources} ${base_sources} ${PROJECT_SOURCE_DIR}/proto/error_details.cc)
 add_library(kvd::client ALIAS kvd_client)
 
 set(gen ${CMAKE_CURRENT_BINARY_DIR}/gen)
 file(MAKE_DIRECTORY ${gen}/proto)
-set(etcd_protos auth election kv lock rpc)
-list(TRANSFORM etcd_protos REPLACE ".+" "${gen}/proto/etcd/\\0.pb.cc" OUTPUT_VARIABLE generated_sources)
-list(TRANSFORM etcd_protos REPLACE ".+" "${gen}/proto/etcd/\\0.pb.h" OUTPUT_VARIABLE generated_headers)
-list(TRANSFORM etcd_protos REPLACE ".+" "${PROJECT_SOURCE_DIR}/proto/etcd/\\0.proto")
+set(etcd_protos etcd/auth etcd/election etcd/kv etcd/lock etcd/rpc)
+set(protos ${etcd_protos} kvd/v1/kv)
+list(TRANSFORM protos REPLACE ".+" "${gen}/proto/\\0.pb.cc" OUTPUT_VARIABLE generated_sources)
+list(TRANSFORM protos REPLACE ".+" "${gen}/proto/\\0.pb.h" OUTPUT_VARIABLE generated_headers)
+list(TRANSFORM protos REPLACE ".+" "${PROJECT_SOURCE_DIR}/proto/\\0.proto")
+list(TRANSFORM etcd_protos REPLACE ".+" "${PROJECT_SOURCE_DIR}/proto/\\0.proto")
 add_custom_command(
   OUTPUT ${generated_sources} ${generated_headers}
-  COMMAND protobuf::protoc --proto_path=${PROJECT_SOURCE_DIR}/proto --cpp_out=${gen}/proto ${etcd_protos}
-  DEPENDS ${etcd_protos} VERBATIM)
+  COMMAND protobuf::protoc --proto_path=${PROJECT_SOURCE_DIR}/proto --cpp_out=${gen}/proto ${protos}
+  DEPENDS ${protos} VERBATIM)
 target_sources(kvd_client PRIVATE ${generated_sources})
 
 # BEFORE, because an including project may have a folder base/ or client/ too.

@@ -34,7 +34,7 @@ absl::StatusOr<std::string> DownloadInto(auto file, client::RpcClient& client,
   };
   const auto answer = client.StreamAndWait(client::kSnapshot, {}, {.timeout = timeout}, take);
   if (IsDiskError(answer.status)) return answer.status;
-  if (!answer.ok()) return absl::Status(answer.status.code(), ErrorText(answer));
+  if (!answer.ok()) return Annotate(answer.status, "{}", ErrorText(answer));
   RETURN_IF_ERROR(file.Finish());
   return version;
 }

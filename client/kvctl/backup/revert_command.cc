@@ -24,7 +24,6 @@
 #include "client/kvctl/remote/single_key.h"
 #include "client/kvctl/remote/store_queries.h"
 #include "client/kvctl/remote/undo.h"
-#include "proto/error_texts.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
@@ -272,7 +271,7 @@ class Revert {
     PrintResult(arguments_, text + ".\n", done_.Fields());
     if (done_.written() > 0) PrintUndo(session_, arguments_, latest_revision_);
     if (status.ok()) return done_.left_alone() == 0 ? kOk : kError;
-    return Fail(kError,
+    return Fail(ExitCodeOf(status),
                 fmt::format("{}; the revert is incomplete.{}", Text(status), CompactionWarning()));
   }
 
@@ -417,8 +416,8 @@ class Revert {
       return absl::OkStatus();
     }
     if (absl::IsResourceExhausted(status) && answer.outcome == client::WriteOutcome::kNotDone) {
-      return FailedPrecondition("{}; raise that limit and run the command again",
-                                Text(status).substr(0, Text(status).find(kAdviceSeparator)));
+      return FailedPrecondition(
+          "the next write was rejected ({}); run the command again once it fits", Text(status));
     }
     RETURN_IF_ERROR(StatusOf(answer));
     if (answer.response.responses_size() != std::ssize(writes)) {

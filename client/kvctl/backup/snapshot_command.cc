@@ -94,7 +94,8 @@ Outcome SaveSnapshot(const Arguments& arguments) {
   const SnapshotSource source = ChooseSnapshotSource(session);
   const auto version = DownloadSnapshot(*source.client, path, timeout, ProgressLine().Reporter());
   if (!FlushOutput().ok()) return kInputOutput;  // main() reports the error.
-  if (!version.ok()) return Fail(kInterrupted, Message(version.status()));
+  if (!version.ok())
+    return Fail(ExitCodeOf(version.status(), kInterrupted), Message(version.status()));
   if (source.warning) Warn(*source.warning);
   if (path == "-") return kOk;
   std::string text = fmt::format("Snapshot saved at {}\n", path);

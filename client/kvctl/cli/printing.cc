@@ -78,7 +78,7 @@ int Fail(const absl::Status& status) {
   if (absl::IsOutOfRange(status)) code = kInvalidInput;
   if (absl::IsUnimplemented(status)) code = kBadFeature;
   if (absl::IsUnavailable(status)) code = kBadConnection;
-  return Fail(code, Message(status));
+  return Fail(ExitCodeOf(status, code), Message(status));
 }
 
 void Warn(std::string_view text) { PrintLabelled("Warning:", Colour::kYellow, text); }

@@ -26,8 +26,9 @@ absl::Status FlushOutput();  // Fails if any write to stdout has failed.
 // Prints "Error: …" to stderr and returns `code`.
 int Fail(Exit code, std::string_view text);
 inline std::string Text(const absl::Status& status) { return std::string(Message(status)); }
-// Prints the message and chooses the exit code: 128 for InvalidArgument (wrong command line), 3 for
-// OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, 1 for everything else.
+// Prints the message and returns its ExitCodeOf. kvctl's own errors get 128 for InvalidArgument
+// (wrong command line), 3 for OutOfRange (wrong input), 4 for Unimplemented, 2 for Unavailable, and
+// otherwise 1.
 int Fail(const absl::Status& status);
 void Warn(std::string_view text);
 

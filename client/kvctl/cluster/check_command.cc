@@ -151,7 +151,7 @@ class ClusterCheck {
         key_(fmt::format("/kvctl-check-cluster/{}-{}", getpid(),
                          std::chrono::system_clock::now().time_since_epoch().count())) {}
 
-  bool Run() {
+  Exit Run() {
     CheckMembers();
     if (Write()) {
       ReadAtEndpoints();
@@ -166,7 +166,7 @@ class ClusterCheck {
                   {{"topic", topic}, {"advice", text}});
     }
     PrintResult(arguments_, passed_ ? "PASS\n" : "FAIL\n", {{"passed", passed_}});
-    return passed_;
+    return passed_ ? kOk : failure_code_;
   }
 
  private:
@@ -186,7 +186,10 @@ class ClusterCheck {
     pb::MemberListRequest request;
     request.set_linearizable(true);
     auto list = session_.Call(client::kMemberList, request);
-    if (!list.ok()) return Report(false, "cannot list the members: " + ErrorText(list));
+    if (!list.ok()) {
+      failure_code_ = ExitCodeOf(list.status);
+      return Report(false, "cannot list the members: " + ErrorText(list));
+    }
     int64_t voters = 0;
     for (const pb::Member& member : list.response.members()) {
       if (member.name().empty()) {
@@ -388,11 +391,12 @@ class ClusterCheck {
   ClusterSurvey cluster_;
   int64_t revision_ = 0;
   bool passed_ = true;
+  Exit failure_code_ = kError;
 };
 
 Outcome CheckCluster(const ClusterCheckArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
-  return ClusterCheck(arguments, session).Run() ? kOk : kError;
+  return ClusterCheck(arguments, session).Run();
 }
 
 }  // namespace

@@ -1,5 +1,6 @@
 #include <fmt/format.h>
 
+#include <atomic>
 #include <chrono>
 #include <cstdio>
 
@@ -35,7 +36,9 @@ std::string AlarmNames(const pb::AlarmResponse& response) {
   return names;
 }
 
-EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
+// Sets `code` if the endpoint can't serve a read.
+EndpointHealth AskHealth(const Session& session, const std::string& endpoint,
+                         std::atomic<Exit>& code) {
   auto begin = std::chrono::steady_clock::now();
   pb::RangeRequest request;
   request.set_key("health");
@@ -43,7 +46,10 @@ EndpointHealth AskHealth(const Session& session, const std::string& endpoint) {
   const absl::Duration took = absl::FromChrono(std::chrono::steady_clock::now() - begin);
   // "Permission denied" also proves that a quorum answered.
   bool served = answer.ok() || absl::IsPermissionDenied(answer.status);
-  if (!served) return {endpoint, took, ErrorText(answer)};
+  if (!served) {
+    if (ExitCodeOf(answer.status) == kBadConnection) code = kBadConnection;
+    return {endpoint, took, ErrorText(answer)};
+  }
   auto alarms = session.CallAt(endpoint, client::kAlarmGet, pb::AlarmRequest());
   if (!alarms.ok()) return {endpoint, took, "Unable to fetch the alarm list"};
   return {endpoint, took, alarms.response.alarms().empty() ? "" : AlarmNames(alarms.response)};
@@ -53,8 +59,9 @@ Outcome ShowHealth(const EndpointArguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.CanShow(std::vector<EndpointHealth>()));
   ASSIGN_OR_RETURN(std::vector<std::string> endpoints, EndpointsOf(arguments, session));
-  std::vector<EndpointHealth> list =
-      AskAll(endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint); });
+  std::atomic<Exit> code = kError;
+  std::vector<EndpointHealth> list = AskAll(
+      endpoints, [&](const std::string& endpoint) { return AskHealth(session, endpoint, code); });
   bool healthy = true;
   for (const EndpointHealth& health : list) {
     if (health.error.empty()) continue;
@@ -65,7 +72,7 @@ Outcome ShowHealth(const EndpointArguments& arguments) {
     }
   }
   Print(*Show(list, session.style()));
-  return healthy ? kOk : Fail(kError, "unhealthy cluster");
+  return healthy ? kOk : Fail(code, "unhealthy cluster");
 }
 
 // Sends the request to every endpoint and prints the responses. Failures go to stderr. With
@@ -82,18 +89,20 @@ Outcome ShowAnswers(const EndpointArguments& arguments, const Method& method,
   });
   std::vector<Item> list;
   std::optional<std::string> error;
+  Exit code = kOk;
   for (size_t i = 0; i < answers.size(); ++i) {
     if (answers[i].ok()) {
       list.push_back({endpoints[i], answers[i].response});
       continue;
     }
     error = ErrorText(answers[i]);
+    code = ExitCodeOf(answers[i].status);
     fmt::print(stderr, "Failed to get the {} of endpoint {} ({})\n", what, endpoints[i],
                WithClusterFlags(*error));
   }
   Print(*Show(list, session.style()));
   if (!error) return kOk;
-  return repeats_error ? Fail(kError, *error) : kError;
+  return repeats_error ? Fail(code, *error) : code;
 }
 
 Outcome ShowEndpointStatus(const EndpointArguments& arguments) {

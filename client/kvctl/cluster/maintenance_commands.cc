@@ -84,7 +84,7 @@ Outcome Defragment(const DefragArguments& arguments) {
     } else {
       fmt::print(stderr, "Failed to defragment etcd member[{}]. took {}. ({})\n", endpoint, took,
                  ErrorText(answer));
-      code = kError;
+      code = ExitCodeOf(answer.status);
     }
   }
   if (code == kOk && !endpoints.empty() && Interactive() && !WantsJson(arguments)) {
@@ -209,7 +209,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   if (arguments.rest.size() != 1) return InvalidArgument("move-leader command needs 1 argument");
   ASSIGN_OR_RETURN(const Session session, Session::Open(arguments));
   ASSIGN_OR_RETURN(const uint64_t target, session.MemberIdFrom(arguments));
-  std::string error;  // The error of an endpoint that did not answer, which might be the leader.
+  absl::Status error;  // The error of an endpoint that did not answer, which might be the leader.
   // Prefer the leader, because etcd followers reject MoveLeader. Keep the connection, because a
   // load balancer may route a new one to a different member.
   const client::CallOptions call{.timeout = session.call_options().timeout};
@@ -218,7 +218,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   for (const std::string& endpoint : session.options().endpoints) {
     ASSIGN_OR_RETURN(auto member, session.Connect(endpoint));
     const auto status = member->CallAndWait(client::kStatus, {}, call);
-    if (!status.ok()) error = ErrorTextWithEndpoint(status);
+    if (!status.ok()) error = Reworded(status.status, ErrorTextWithEndpoint(status));
     if (status.response.leader() == 0) continue;
     // Skip ordinary learners, which reject MoveLeader. A standby is a learner that does serve
     // clients, and it is recognized here by the fact that it answers MemberList.
@@ -236,7 +236,7 @@ Outcome MoveLeader(const Arguments& arguments) {
   client::CallResult<pb::MoveLeaderResponse> answer;
   if (chosen) answer = chosen->CallAndWait(client::kMoveLeader, request, call);
   if (!chosen || Message(answer.status) == api::Error::kNotLeader.text) {
-    if (!error.empty()) return Fail(kError, error);
+    RETURN_IF_ERROR(error);
     return InvalidArgument("no leader endpoint given at [{}]",
                            fmt::join(session.options().endpoints, " "));
   }

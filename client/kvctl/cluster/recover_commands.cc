@@ -154,8 +154,7 @@ absl::StatusOr<RecoverPlanResponse> BuildRecoveryPlan(const Session& session,
   if (best.facts.processes().empty()) {
     const absl::Status error =
         best.status.ok() ? absl::UnknownError("the response lists no process") : best.status;
-    return absl::Status(error.code(),
-                        ErrorText(error, client::WriteOutcome::kNotDone, best.endpoint));
+    return Annotate(error, "{}", ErrorText(error, client::WriteOutcome::kNotDone, best.endpoint));
   }
   const recovery::Facts facts = WithoutDuplicates(MergeFindings(best.facts, all));
   return PlanOutput(facts, PlanRecovery(facts));

@@ -220,7 +220,7 @@ absl::StatusOr<std::string> ActivityTable(const Session& session, std::string_vi
     return InvalidArgument(
         "permission denied: --by {} requires the root or kvd:observer role; set --user", by);
   }
-  if (!activity.ok()) return absl::Status(activity.status.code(), ErrorText(activity));
+  if (!activity.ok()) return Annotate(activity.status, "{}", ErrorText(activity));
   if (session.style().format == Format::kJson) return JsonLineOf(activity.response);
   std::string text;
   if (by == "quota") {

@@ -141,10 +141,12 @@ class Comparison {
   template <typename Value>
   absl::StatusOr<Value> WithStoreName(size_t store, absl::StatusOr<Value> value) const {
     if (value.ok()) return value;
-    if (store == 0) return UnknownError("the first store: {}", Message(value.status()));
-    return UnknownError("the second store: {}",
-                        WithClusterFlags(Message(value.status()),
-                                         {"--endpoints=" + ShellQuoted(arguments_.rest[1])}));
+    if (store == 0) return Reworded(value.status(), "the first store: " + Text(value.status()));
+    return WithTagsOf(
+        value.status(),
+        UnknownError("the second store: {}",
+                     WithClusterFlags(Message(value.status()),
+                                      {"--endpoints=" + ShellQuoted(arguments_.rest[1])})));
   }
 
   // Returns the revision at which to read each store. That is the newest one they have in common

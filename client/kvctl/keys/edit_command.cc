@@ -95,7 +95,8 @@ Outcome Edit(const Arguments& arguments) {
     return kOk;
   }
   auto answer = session.Call(client::kTxn, PutIfUnchanged(key, before, *value));
-  if (!answer.ok()) return KeepFile(session, kError, ErrorText(answer), key, *path);
+  if (!answer.ok())
+    return KeepFile(session, ExitCodeOf(answer.status), ErrorText(answer), key, *path);
   if (!answer.response.succeeded()) {
     return KeepFile(
         session, kConflict,

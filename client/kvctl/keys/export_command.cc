@@ -7,6 +7,7 @@
 #include <map>
 #include <optional>
 
+#include "client/cpp/admin_methods.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/output/config_tree.h"
 #include "client/kvctl/output/go_text.h"
@@ -15,7 +16,6 @@
 #include "client/kvctl/remote/requests.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/single_key.h"
-#include "proto/error_texts.h"
 #include "proto/kvd/v1/browse.pb.h"
 
 namespace kv::kvctl {
@@ -54,7 +54,7 @@ class ExportedLines {
       } else if (time_left.valid() && !std::exchange(lacks_ttls_, true)) {
         const std::string text = fmt::format("cannot read the TTL of key {}: {}",
                                              GoQuoted(pair.key()), ErrorText(time_left.get()));
-        if (!may_lack_quorum_) return UnknownError(text);
+        if (!may_lack_quorum_) return Reworded(time_left.get().status, text);
         Warn(text + "; this key and later ones will not expire when they are imported");
       }
       Print(FormatLine(pair, seconds));
@@ -92,7 +92,10 @@ class ExportedLines {
 absl::StatusOr<bool> WarnOfSkippedWrites(const Session& session, int64_t revision) {
   const auto status = session.Call(client::kStatus, pb::StatusRequest());
   RETURN_IF_ERROR(status.status);
-  if (std::ranges::count(status.response.errors(), kStalledText) == 0) return false;
+  if (status.response.errors().empty()) return false;
+  // If the member doesn't say, its errors may mean that it has stalled.
+  const auto process = session.CallAt(status.endpoint, client::kNodeStatus, {});
+  if (process.response.has_stalled() && !process.response.stalled()) return false;
   Warn(
       fmt::format("skipped the writes after revision {}, which the member cannot apply", revision));
   return true;
@@ -229,7 +232,8 @@ Outcome RunExport(const ExportArguments& arguments) {
   for (int64_t saved = 0;; ++saved) {
     absl::StatusOr<const mvccpb::KeyValue*> pair = pages->Next();
     if (!pair.ok() || *pair == nullptr) RETURN_IF_ERROR(lines.Flush());
-    if (Message(pair.status()).starts_with(kDiskErrorText)) {
+    if (ReasonOf(pair.status()) == ErrorDetails::REASON_DISK_ERROR ||
+        absl::IsDataLoss(pair.status())) {
       request.set_revision(pages->revision());
       pages.reset();  // Removes the progress bar.
       if (arguments.skip_unreadable) return ExportReadable(session, request, saved, lines);

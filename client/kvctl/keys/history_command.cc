@@ -184,7 +184,7 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
         "the history is incomplete: no response for {}; try a longer --command-timeout",
         GoDuration(timeout));
   }
-  return absl::UnknownError("the history is incomplete: " + Text(watcher.status()));
+  return Reworded(watcher.status(), "the history is incomplete: " + Text(watcher.status()));
 }
 
 Outcome ShowHistory(const HistoryArguments& arguments) {

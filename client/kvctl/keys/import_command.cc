@@ -324,7 +324,7 @@ class Import {
       retries_.push_back({.due = Clock::now() + kPutRetryDelay, .put = std::move(put)});
       return;
     }
-    Stop(kError, RefusedPutText(options_.file, put->line, answer.status, *put));
+    Stop(ExitCodeOf(answer.status), RefusedPutText(options_.file, put->line, answer.status, *put));
   }
 
   void Acknowledge(uint64_t line) {
@@ -493,7 +493,7 @@ absl::StatusOr<Progress> ResumePoint(const ImportArguments& arguments, const Imp
   do {
     status = client.CallAndWait(client::kStatus, pb::StatusRequest(), call);
   } while (absl::IsUnavailable(status.status) && Clock::now() < until && !Interrupted());
-  if (!status.ok()) return absl::UnavailableError(ErrorText(status));
+  if (!status.ok()) return StatusOf(status);
   Progress fresh{.line = 0, .cluster_id = status.response.header().cluster_id()};
   if (options.progress_path.empty()) return fresh;
   ASSIGN_OR_RETURN(std::optional<Progress> found, LoadProgress(options.progress_path));

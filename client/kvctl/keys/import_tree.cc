@@ -19,7 +19,6 @@
 #include "client/kvctl/remote/key_changes.h"
 #include "client/kvctl/remote/pages.h"
 #include "client/kvctl/remote/requests.h"
-#include "proto/error_texts.h"
 
 namespace kv::kvctl {
 namespace {
@@ -269,7 +268,7 @@ class TreeImport {
       return attempt;
     });
     if (!answer.ok())
-      return UnknownError(ErrorText(answer.status, client::WriteOutcome::kNotDone, ""));
+      return Reworded(answer.status, ErrorText(answer.status, client::WriteOutcome::kNotDone, ""));
     revision_ = answer.response.header().revision();
     if (!answer.response.succeeded()) RETURN_IF_ERROR(CheckAlreadyApplied(part));
     in_doubt_ = 0;
@@ -311,11 +310,10 @@ class TreeImport {
     } else if (applied_ == 0) {
       state = "nothing was imported";
     }
-    Exit code = absl::IsAborted(status) ? kConflict : kError;
+    Exit code = absl::IsAborted(status) ? kConflict : ExitCodeOf(status);
+    if (in_doubt_ > 0) code = kOutcomeUnknown;
     if (Interrupted()) code = kInterrupted;
-    // The server's "nothing was changed" is only true of the last transaction.
-    const std::string cause = absl::StrReplaceAll(Text(status), {{kAdviceSeparator, "; "}});
-    return Fail(code, fmt::format("{}; {}", cause, state));
+    return Fail(code, fmt::format("{}; the last error: {}", state, Text(status)));
   }
 
   // Shows values only for --dry-run, so that a deployment's log doesn't collect secrets.

@@ -71,7 +71,8 @@ absl::Status RevokePage(const Session& session, const OwnersPage& page, int64_t&
     in_flight.pop_front();
     if (absl::IsNotFound(answer.status)) continue;
     if (!answer.ok()) {
-      return absl::UnknownError(ErrorText(answer) + "; run the command again to revoke the rest");
+      return Reworded(answer.status,
+                      ErrorText(answer) + "; run the command again to revoke the rest");
     }
     ++revoked;
   }
@@ -201,7 +202,7 @@ Outcome KeepLeaseAlive(const KeepAliveArguments& arguments) {
   RETURN_IF_ERROR(session.CanShow(pb::LeaseKeepAliveResponse()));
   if (!arguments.once) return RenewUntilGone(session, id);
   auto answer = client::RenewLease(session.rpc(), id, session.call_options());
-  if (!answer.ok()) return Fail(kBadConnection, ErrorText(answer));
+  if (!answer.ok()) return Fail(ExitCodeOf(answer.status, kBadConnection), ErrorText(answer));
   if (answer.response.ttl() <= 0) {
     return Fail(kBadConnection, api::Error::kLeaseNotFound.text);
   }

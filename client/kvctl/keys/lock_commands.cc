@@ -41,8 +41,10 @@ std::stop_token StopOnSignals() {
   return source.get_token();
 }
 
-int ExitCodeOf(const absl::Status& status) {
-  return status.ok() ? kOk : Fail(kError, ErrorText(status, client::WriteOutcome::kNotDone, ""));
+int ReportFailure(const absl::Status& status) {
+  return status.ok()
+             ? kOk
+             : Fail(ExitCodeOf(status), ErrorText(status, client::WriteOutcome::kNotDone, ""));
 }
 
 // Reads the lock's key. Returns Aborted if the lock is lost, because the key is gone or recreated.
@@ -107,7 +109,7 @@ ProgramResult RunWhileHeld(const kvd::Lock& lock, int64_t revision, absl::Durati
 int ReleaseAfterProgram(const kvd::Client& store, const kvd::Lock& lock, const ProgramResult& end) {
   const std::string key = PrintableName(lock.key());
   const absl::Status own = ReadOwnKey(store, lock).status();
-  int code = ExitCodeOf(lock.Release());
+  int code = ReportFailure(lock.Release());
   if (absl::IsAborted(own)) {
     code = Fail(kError, fmt::format("the lock {} was lost while the program was running; check "
                                     "whether another holder ran concurrently",
@@ -189,9 +191,9 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
   if (options.stop.stop_requested()) return Fail(kError, "context canceled");
   if (absl::IsAborted(lock.status())) return Fail(kError, lost_lock_message);
   if (absl::IsAlreadyExists(lock.status())) return Fail(kConflict, Text(lock.status()));
-  if (!lock.ok()) return ExitCodeOf(lock.status());
+  if (!lock.ok()) return ReportFailure(lock.status());
   const auto own = ReadOwnKey(store, *lock);
-  if (!own.ok()) return ExitCodeOf(own.status());
+  if (!own.ok()) return ReportFailure(own.status());
   const int64_t revision = own->header().revision();
   if (supervisor && !program.keep_running) {
     const ProgramResult end = RunWhileHeld(*lock, revision, options.ttl, *supervisor);
@@ -215,7 +217,8 @@ Outcome AcquireAndHold(const Arguments& arguments, kvd::LockOptions options,
     return ReleaseAfterProgram(store, *lock, end);
   }
   PrintNow(*own, session.style());
-  if (!lock->AwaitLoss(absl::InfiniteDuration(), options.stop)) return ExitCodeOf(lock->Release());
+  if (!lock->AwaitLoss(absl::InfiniteDuration(), options.stop))
+    return ReportFailure(lock->Release());
   // The lock is lost. Exit at once so that scripts notice, skipping the lock's destructor, which
   // would block during an outage.
   std::_Exit(Fail(kError, lost_lock_message));
@@ -310,7 +313,7 @@ Outcome ListenToElection(const Arguments& arguments) {
     if (!leader.kvs().empty()) PrintNow(leader, session.style());
     return true;
   });
-  return stop.stop_requested() ? kOk : Fail(kError, "elect: observer lost: " + Text(end));
+  return stop.stop_requested() ? kOk : Fail(ExitCodeOf(end), "elect: observer lost: " + Text(end));
 }
 
 struct ElectArguments : Arguments {

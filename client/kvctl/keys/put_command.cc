@@ -37,8 +37,7 @@ std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& pu
   // member can't take writes. On that path, the client retries until there is a leader, and fails
   // over from a learner to another endpoint.
   if (absl::IsUnimplemented(answer.status) || absl::IsFailedPrecondition(answer.status) ||
-      (absl::IsUnavailable(answer.status) &&
-       absl::StrContains(answer.status.message(), "not applied"))) {
+      (absl::IsUnavailable(answer.status) && answer.outcome == client::WriteOutcome::kNotDone)) {
     return std::nullopt;
   }
   if (!answer.ok()) return Fail(answer);
@@ -88,7 +87,7 @@ int PutWithOwnLease(const Session& session, pb::PutRequest put, const PutExtras&
   grant.set_ttl(extras.ttl_seconds.value_or(0));
   const auto lease = session.Call(client::kLeaseGrant, grant);
   if (!lease.ok()) {
-    return Fail(kError,
+    return Fail(ExitCodeOf(WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, lease.status)),
                 "cannot grant a lease, so the key was not written: " +
                     (Quirks().terse_errors ? Text(lease.status)
                                            : ErrorText(lease.status, client::WriteOutcome::kNotDone,

@@ -110,7 +110,8 @@ absl::Status GrantTxnLeases(const Session& session, TxnBranch& branch) {
     grant.set_ttl(*op.ttl_seconds);
     const auto lease = session.Call(client::kLeaseGrant, grant);
     if (!lease.ok()) {
-      return UnknownError("cannot grant a lease, so nothing was changed: {}", Text(lease.status));
+      return Reworded(WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, lease.status),
+                      "cannot grant a lease, so nothing was changed: " + Text(lease.status));
     }
     op.request.mutable_request_put()->set_lease(lease.response.id());
   }

@@ -108,12 +108,12 @@ Outcome ReloadOnChanges(const Session& session, const kvd::KeyRange& keys,
     if (!kvd::IsCompacted(end)) return Fail(kNotHealthy, "watch was canceled: " + Text(end));
     Warn(fmt::format("{}; continuing with the current contents", Text(end)));
     for (read = reloader.ReadAll(); !read.ok(); read = reloader.ReadAll()) {
-      const bool is_transient = client::ClassifyError(client::Kind::kRead, read.code(), "").retry;
+      const bool is_transient = client::ClassifyError(client::Kind::kRead, read).retry;
       if (!is_transient && !kvd::IsCompacted(read)) break;
       absl::SleepFor(kReloadRetryDelay);
     }
   }
-  return Fail(kError, ErrorText(read, client::WriteOutcome::kNotDone, ""));
+  return Fail(ExitCodeOf(read), ErrorText(read, client::WriteOutcome::kNotDone, ""));
 }
 
 }  // namespace kv::kvctl

@@ -2,9 +2,9 @@
 
 #include <fmt/format.h>
 
-#include "absl/strings/match.h"
 #include "client/kvctl/cli/etcd_quirks.h"
-#include "proto/error_texts.h"
+#include "proto/error_details.h"
+#include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
 
@@ -13,9 +13,9 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
   std::string text = Text(status);
   if (outcome == client::WriteOutcome::kUnknown) {
     text += " (" + endpoint + "; the write may have been applied, so check before you retry)";
-  } else if (client::WhyUnreachable(status) && text.find("certificate") == std::string::npos) {
+  } else if (client::WhyUnreachable(status) && !client::IsTlsRejection(status)) {
     text += ". Check --endpoints, and that the members are running";
-  } else if (!Quirks().terse_errors && absl::StrContains(text, "database space exceeded")) {
+  } else if (!Quirks().terse_errors && Message(status) == api::Error::kNoSpace.text) {
     // Keep the server's text, because scripts search for it.
     text =
         fmt::format("the store is full, so the write was rejected ({}); see `kvctl status`", text);
@@ -24,8 +24,7 @@ std::string ErrorText(const absl::Status& status, client::WriteOutcome outcome,
 }
 
 bool IsRateLimited(const absl::Status& status) {
-  return absl::IsResourceExhausted(status) &&
-         Text(status).find(kRateLimitText) != std::string::npos;
+  return ReasonOf(status) == ErrorDetails::REASON_RATE_LIMITED;
 }
 
 }  // namespace kv::kvctl

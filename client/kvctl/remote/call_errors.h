@@ -20,10 +20,10 @@ std::string ErrorText(const client::CallResult<Response>& answer) {
 // Whether a quota's rate limit rejected a write. Bulk commands then back off and retry.
 bool IsRateLimited(const absl::Status& status);
 
-// Returns OK if the call succeeded, and otherwise its ErrorText as an error that exits with 1.
+// Returns OK if the call succeeded, and otherwise its ErrorText as an error with the same details.
 template <typename Response>
 absl::Status StatusOf(const client::CallResult<Response>& answer) {
-  return answer.ok() ? absl::OkStatus() : absl::UnknownError(ErrorText(answer));
+  return answer.ok() ? absl::OkStatus() : Reworded(answer.status, ErrorText(answer));
 }
 
 // Returns the ErrorText, and adds the endpoint if the text does not name it.
@@ -37,7 +37,7 @@ std::string ErrorTextWithEndpoint(const client::CallResult<Response>& answer) {
 // Prints why a call failed, and at which endpoint.
 template <typename Response>
 int Fail(const client::CallResult<Response>& answer) {
-  return Fail(kError, ErrorTextWithEndpoint(answer));
+  return Fail(ExitCodeOf(answer.status), ErrorTextWithEndpoint(answer));
 }
 
 }  // namespace kv::kvctl

@@ -29,7 +29,7 @@ absl::StatusOr<const mvccpb::KeyValue*> Pages::Next() {
     text +=
         fmt::format(" (revision {}); run the command again to read a newer revision", revision());
   }
-  return absl::Status(pair.status().code(), text);
+  return Annotate(pair.status(), "{}", text);
 }
 
 client::CallResult<pb::DeleteRangeResponse> DeleteInParts(client::RpcClient* client,

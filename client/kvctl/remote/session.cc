@@ -33,12 +33,9 @@ std::string ServersNamedIn(const Arguments& arguments) {
 }
 
 bool MayLackLeader(const absl::Status& error) {
-  const auto says = [&error](const char* words) {
-    return absl::StrContains(error.message(), words);
-  };
-  return absl::IsDeadlineExceeded(error) ||
-         (absl::IsUnavailable(error) &&
-          (says("timed out") || says("timeout") || says("no leader")));
+  const ErrorDetails::Reason reason = ReasonOf(error);
+  return reason == ErrorDetails::REASON_TIMED_OUT || reason == ErrorDetails::REASON_NO_LEADER ||
+         (absl::IsUnavailable(error) && Message(error).starts_with(api::Error::kTimeout.text));
 }
 
 }  // namespace
@@ -269,7 +266,7 @@ absl::StatusOr<uint64_t> Session::MemberIdFrom(const Arguments& arguments) const
   // Match both IDs and names, because a name such as "db1" is also valid hexadecimal.
   const std::optional<uint64_t> id = ParseNumber<uint64_t>(text, 16);
   const auto list = Call(client::kMemberList, pb::MemberListRequest());
-  if (!list.ok()) return absl::UnknownError(ErrorTextWithEndpoint(list));
+  if (!list.ok()) return Reworded(list.status, ErrorTextWithEndpoint(list));
   std::vector<std::string> names;
   std::vector<uint64_t> named;
   for (const pb::Member& member : list.response.members()) {
@@ -293,7 +290,8 @@ absl::StatusOr<std::vector<std::string>> Session::MemberEndpoints() const {
   request.set_linearizable(true);
   auto answer = Call(client::kMemberList, request);
   if (!answer.ok()) {
-    return UnknownError("failed to fetch endpoints from the member list: {}", ErrorText(answer));
+    return Reworded(answer.status,
+                    "failed to fetch endpoints from the member list: " + ErrorText(answer));
   }
   std::vector<std::string> endpoints;
   const auto may_log_in = [this](const std::string& url) { return MaySendCredentialsTo(url); };

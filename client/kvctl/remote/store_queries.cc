@@ -22,7 +22,7 @@ constexpr size_t kLeaseQueriesInFlight = 64;
 template <typename Response>
 absl::StatusOr<Response> ResponseOf(client::CallResult<Response> answer) {
   if (answer.ok()) return std::move(answer.response);
-  return absl::Status(answer.status.code(), ErrorTextWithEndpoint(answer));
+  return Annotate(answer.status, "{}", ErrorTextWithEndpoint(answer));
 }
 
 pb::RangeRequest CountOf(const std::string& key, int64_t revision) {

@@ -100,7 +100,7 @@ absl::StatusOr<kvd::v1::ClusterStatusResponse> AskForMemberList(const Session& s
   // Don't look for the cause of a failure, because Session::WhyNoLeader would start another survey.
   call.diagnose = false;
   const auto answer = session.Connect()->CallAndWait(client::kMemberList, {}, call);
-  if (!answer.ok()) return absl::UnavailableError(ErrorText(answer));
+  if (!answer.ok()) return WithTagsOf(answer.status, absl::UnavailableError(ErrorText(answer)));
   kvd::v1::ClusterStatusResponse list;
   list.set_cluster_id(answer.response.header().cluster_id());
   for (const pb::Member& listed : answer.response.members()) {
@@ -125,8 +125,9 @@ pb::StatusResponse AsStatusResponse(const kvd::v1::MemberStatus& member) {
   status.set_dbsize(static_cast<int64_t>(member.data_bytes()));
   status.set_dbsizeinuse(status.dbsize());
   if (member.leader_id() == 0) status.add_errors(std::string(api::Error::kNoLeader.text));
-  for (const std::string& warning : member.warnings()) {
-    if (warning.starts_with("slow disk")) status.add_errors(warning);
+  if (const int at = member.disk_hang_warning();
+      member.has_disk_hang_warning() && at >= 0 && at < member.warnings_size()) {
+    status.add_errors(member.warnings(at));
   }
   if (!member.disk_health().damage().empty()) status.add_errors("disk corruption");
   for (const kvd::v1::Alarm& alarm : member.alarms()) {

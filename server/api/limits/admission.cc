@@ -5,6 +5,7 @@
 #include <type_traits>
 
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/rate_limiter.h"
 
@@ -230,12 +231,15 @@ absl::StatusOr<uint64_t> CheckSpareMemory(const kvd::v1::ClusterStatusResponse& 
     if (spare == 0 && member.standby()) continue;  // Voters don't wait for a standby.
     least = std::min(least, spare);
     if (spare >= bytes) continue;
-    return ResourceExhausted(
-        "deleting these keys requires {} MiB of memory on every member, but member {} {}; nothing "
-        "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
-        bytes >> 20, member.name(),
-        spare == 0 ? "has not reported its memory"
-                   : fmt::format("can spare only {} MiB", spare >> 20));
+    return WithReason(
+        ErrorDetails::REASON_TOO_MUCH_WORK,
+        ResourceExhausted(
+            "deleting these keys requires {} MiB of memory on every member, but member {} {}; "
+            "nothing "
+            "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+            bytes >> 20, member.name(),
+            spare == 0 ? "has not reported its memory"
+                       : fmt::format("can spare only {} MiB", spare >> 20)));
   }
   return least;
 }

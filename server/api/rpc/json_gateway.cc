@@ -18,6 +18,7 @@
 #include "base/mutex.h"
 #include "base/runtime/fair_queue.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "server/api/rpc/json_paths.h"
 #include "server/api/rpc/strict_json.h"
 
@@ -260,11 +261,16 @@ class JsonGateway::JsonCall final : public RpcCall, public std::enable_shared_fr
     }
     if (outgoing.message && outgoing.message->size() > gateway_->response_bytes_max_) {
       // A write gets UNKNOWN, because RESOURCE_EXHAUSTED would mean that nothing was changed.
-      Fail(MakeStatus(
-          WritesKeys(*method_) ? absl::StatusCode::kUnknown : absl::StatusCode::kResourceExhausted,
+      const bool writes = WritesKeys(*method_);
+      const absl::Status error = MakeStatus(
+          writes ? absl::StatusCode::kUnknown : absl::StatusCode::kResourceExhausted,
           "the request was executed, but its response is too large for JSON ({} bytes, limit {}); "
           "request less data at a time, or use gRPC",
-          outgoing.message->size(), gateway_->response_bytes_max_));
+          outgoing.message->size(), gateway_->response_bytes_max_);
+      const auto reason =
+          writes ? ErrorDetails::REASON_RESPONSE_LOST : ErrorDetails::REASON_RESPONSE_TOO_LARGE;
+      Fail(WithOutcome(ErrorDetails::OUTCOME_APPLIED,
+                       WithReason(reason, error, gateway_->response_bytes_max_)));
     }
     // Skip the conversion if there is no message, or if the call has failed and would drop it.
     if (!outgoing.message || !client_->call().client_waits())

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "proto/grpc/reflection_v1alpha.pb.h"
+#include "server/api/services/middleware/client_errors.h"
 #include "server/api/services/middleware/new_voter.h"
 
 namespace kv::api {
@@ -96,8 +97,14 @@ RpcService ServiceSet::Add(const std::string& name) {
 RpcService ServiceSet::Add(const std::string& name, AccessGuard guard) {
   health_.AddService(name);
   reflection_.AddService(name);
-  return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_, std::move(guard),
-                    &tracer_);
+  auto with_errors = [this, guard = std::move(guard)](const Method& rule, RpcMetrics* metrics,
+                                                      RpcMethod method) {
+    method.translate =
+        ClientErrors{.effect = rule.effect(), .options = &options_, .store = parts_.store};
+    return guard(rule, metrics, std::move(method));
+  };
+  return RpcService(FindService(name), parts_.runtime, parts_.metrics, &methods_,
+                    std::move(with_errors), &tracer_);
 }
 
 void ServiceSet::AddStoreServices() {

@@ -9,6 +9,7 @@
 #include "absl/strings/str_split.h"
 #include "base/status.h"
 #include "base/status_tag.h"
+#include "proto/error_details.h"
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/api/auth/jwt.h"
 #include "server/api/auth/secrets.h"
@@ -40,9 +41,11 @@ void WaitingPort::CheckRoot(const Call& call, absl::AnyInvocable<void(absl::Stat
   // process can't verify the latter, so telling the client to get a new one wouldn't help.
   if (call.token.empty() ||
       auth::NamesServiceAccount(auth::PeekClaims(call.token).value_or(auth::Claims()))) {
-    return std::move(done)(absl::UnauthenticatedError(
-        "this process runs with --auth-root-password-file, so the command requires the root "
-        "password; add --user root --password-file FILE"));
+    return std::move(done)(WithReason(
+        ErrorDetails::REASON_CREDENTIALS_MISSING,
+        absl::UnauthenticatedError(
+            "this process runs with --auth-root-password-file, so the command requires the root "
+            "password; add --user root --password-file FILE")));
   }
   std::string credentials;
   if (!call.token.starts_with(kScheme) ||
@@ -106,15 +109,15 @@ absl::Status WaitingPort::Start(const HttpOptions& port) {
                   &tracer_);
   admin_.AddTo(rpcs);
   const auto reject = [this](const auto& call, const auto&) {
-    call->Send(
-        OnlyStatus(kTryAnotherMemberTag.AddTo(Unavailable("{}{}", kNoMemberHere, reason_()))));
+    call->Send(OnlyStatus(kTryAnotherMemberTag.AddTo(WithReason(
+        ErrorDetails::REASON_NO_MEMBER, Unavailable("no member serves here: {}", reason_())))));
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = reject});
   // kvd.v1.KV rejects its calls in the same way, but needs the error in its own format.
   const auto* native = kvd::v1::PutRequest::descriptor()->file()->FindServiceByName("KV");
   for (int i = 0; i < native->method_count(); ++i) {
     methods.emplace(fmt::format("/{}/{}", native->full_name(), native->method(i)->name()),
-                    RpcMethod{.takes_stream = true, .start = reject, .translate = NativeErrors()});
+                    RpcMethod{.takes_stream = true, .start = reject, .translate = ToNativeError});
   }
   HttpOptions options;
   options.listen_urls = port.listen_urls;

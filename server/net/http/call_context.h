@@ -38,10 +38,6 @@ class ClientWaits {
   std::weak_ptr<const std::atomic<bool>> cancelled_;  // Valid until the service responds.
 };
 
-// The prefix of the Unavailable errors that a process returns while it has no running member (see
-// WaitingPort). It tells clients that the request was not executed.
-inline constexpr std::string_view kNoMemberHere = "no member serves here: ";
-
 // The sender of a call, for logs and statistics.
 struct ClientName {
   std::string_view address;

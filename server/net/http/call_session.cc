@@ -10,8 +10,10 @@
 #include "base/status_tag.h"
 #include "base/text.h"
 #include "base/x509/names.h"
+#include "proto/error_details.h"
 #include "server/net/http/loop.h"
 #include "server/net/http/plain_http.h"
+#include "storage/disk/disk_error.h"
 
 namespace kv::api {
 
@@ -37,19 +39,23 @@ absl::Status Shortened(const absl::Status& status) {
   if (text.size() <= kStatusBytesMax) return status;
   size_t size = kStatusBytesMax;
   while (size > 0 && (text[size] & 0xC0) == 0x80) --size;  // Don't split a UTF-8 character.
-  return MakeStatus(status.code(), "{}...", text.substr(0, size));
+  return Annotate(status, "{}...", text.substr(0, size));
 }
 
 // Rewords a retryable error for etcd's Go client, which retries a write on another member only if
 // it sees this exact message (see its retry.go).
 absl::Status ForEtcdClient(const absl::Status& status) {
   if (!kTryAnotherMemberTag.IsOn(status)) return status;
-  return absl::UnavailableError("there is no connection available");
+  return WithDetails(absl::UnavailableError("there is no connection available"), DetailsOf(status));
 }
 
+// Returns the error as the client gets it, with its details.
 absl::Status Translated(const RpcMethod* method, const absl::Status& status) {
-  return status.ok() || method == nullptr || !method->translate ? status
-                                                                : method->translate(status);
+  ErrorDetails details = DetailsOf(status);
+  if (IsDiskError(status)) details.set_reason(ErrorDetails::REASON_DISK_ERROR);
+  absl::Status detailed = WithDetails(status, details);
+  if (status.ok() || method == nullptr || !method->translate) return detailed;
+  return method->translate(detailed);
 }
 
 const RpcMethod* FindMethod(const RpcMethods& methods, std::string_view path) {
@@ -491,7 +497,11 @@ void CallSession::Fail(HttpCall& call, const absl::Status& status) {
       call.headers_sent_ && (IsWindowClosed(call) || (call.plain_ != nullptr && call.out_.message));
   if (partly_sent || blocked) return ResetStream(call);
   Cancel(call);
-  SubmitStatus(call, Shortened(Translated(call.method_, status)));
+  // The service goes on after the transport has given up on the call.
+  const bool interrupts = call.running_ && absl::IsUnavailable(status);
+  const absl::Status error =
+      interrupts ? WithOutcome(ErrorDetails::OUTCOME_UNKNOWN, status) : status;
+  SubmitStatus(call, Shortened(Translated(call.method_, error)));
   call.Recount();
   SendSoon();
 }
@@ -653,10 +663,12 @@ bool CallSession::Shed() {
       const bool streams = heaviest->method_->takes_stream || heaviest->headers_sent_;
       code = streams ? StatusCode::kUnavailable : StatusCode::kDeadlineExceeded;
     }
-    Drop(*heaviest, MakeStatus(code,
+    Drop(*heaviest,
+         WithReason(ErrorDetails::REASON_OVERLOADED,
+                    MakeStatus(code,
                                "the server's client memory limit was reached, and this request "
                                "uses the most memory ({} bytes); request less data at a time",
-                               heaviest->bytes()));
+                               heaviest->bytes())));
     return true;
   }
   // No call is worth dropping. Keep the connection if half its memory is about to be freed anyway.

@@ -12,6 +12,7 @@
 
 #include "base/status.h"
 #include "base/text.h"
+#include "proto/error_details.h"
 #include "storage/disk/disk_error.h"
 
 namespace kv::api {
@@ -27,7 +28,8 @@ absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max
   constexpr size_t kPartBytes = 16 << 10;
   z_stream stream{};
   if (inflateInit2(&stream, kGzipFormat) != Z_OK) {
-    return ResourceExhausted("cannot decompress a message: out of memory");
+    return WithReason(ErrorDetails::REASON_OVERLOADED,
+                      ResourceExhausted("cannot decompress a message: out of memory"));
   }
   const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, inflateEnd);
   stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(compressed.data()));
@@ -43,8 +45,8 @@ absl::StatusOr<std::string> Gunzip(std::string_view compressed, size_t bytes_max
     message.resize(message.size() - stream.avail_out);
   }
   if (message.size() > bytes_max) {
-    return ResourceExhausted("grpc: received message after decompression larger than max {}",
-                             bytes_max);
+    return MessageTooLarge(
+        fmt::format("grpc: received message after decompression larger than max {}", bytes_max));
   }
   if (result != Z_STREAM_END) {
     return InternalError("cannot decompress a message: its {} bytes are not valid gzip data",
@@ -76,6 +78,11 @@ bool IsGrpc(std::string_view content_type) {
   content_type.remove_prefix(kGrpc.size());
   if (content_type.starts_with(kProto)) content_type.remove_prefix(kProto.size());
   return content_type.empty() || content_type.front() == ';';
+}
+
+absl::Status MessageTooLarge(std::string_view text) {
+  return kMessageTooLargeTag.AddTo(
+      WithReason(ErrorDetails::REASON_REQUEST_TOO_LARGE, ResourceExhausted(text)));
 }
 
 std::string_view TextForClients(const absl::Status& status) {
@@ -162,8 +169,8 @@ absl::Status MessageDeframer::BeginMessage(size_t bytes_max) {
   }
   for (size_t i = 1; i < kPrefixBytes; ++i) missing_ = missing_ << 8 | prefix_[i];
   if (missing_ > bytes_max) {
-    return ResourceExhausted("grpc: received message larger than max ({} vs. {})", missing_,
-                             bytes_max);
+    return MessageTooLarge(
+        fmt::format("grpc: received message larger than max ({} vs. {})", missing_, bytes_max));
   }
   largest_ = std::max(largest_, missing_);
   message_.reserve(std::min(missing_, kReservedMax));

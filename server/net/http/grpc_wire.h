@@ -12,6 +12,7 @@
 
 #include "absl/status/status.h"
 #include "absl/time/time.h"
+#include "base/status_tag.h"
 
 namespace kv::api {
 
@@ -22,6 +23,10 @@ std::optional<absl::Duration> ParseTimeout(std::string_view text);
 
 // Whether the content type is gRPC with protobuf messages.
 bool IsGrpc(std::string_view content_type);
+
+// The error for a request that the transport rejects for its size, before a service sees it.
+inline constexpr StatusTag kMessageTooLargeTag{"kvd/message-too-large"};
+absl::Status MessageTooLarge(std::string_view text);
 
 // Returns the error message to show to clients. The view is valid as long as `status` is. Disk
 // errors (storage/disk/disk_error.h) contain local paths, so they are logged and the client gets a

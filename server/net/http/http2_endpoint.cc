@@ -5,8 +5,10 @@
 #include <vector>
 
 #include "absl/container/inlined_vector.h"
+#include "absl/strings/escaping.h"
 #include "base/check.h"
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "server/net/http/grpc_wire.h"
 
 namespace kv::api {
@@ -51,22 +53,31 @@ std::string_view CodeText(absl::StatusCode code) {
   return number < kCodes.size() ? kCodes[number] : "2";
 }
 
-// Builds the grpc-status header and, if the status has a message, the grpc-message header. Error
+// Builds the grpc-status header and, for an error, those with its message and details. Error
 // messages rarely repeat, so they are kept out of HPACK's dynamic table.
 class StatusHeaders {
  public:
   explicit StatusHeaders(const absl::Status& status)
       : message_(PercentEncode(TextForClients(status))),
-        headers_{Literal("grpc-status", CodeText(status.code())),
-                 Header("grpc-message", message_, NGHTTP2_NV_FLAG_NO_INDEX)} {}
+        headers_{Literal("grpc-status", CodeText(status.code()))} {
+    if (status.ok()) return;
+    if (!message_.empty())
+      headers_[size_++] = Header("grpc-message", message_, NGHTTP2_NV_FLAG_NO_INDEX);
+    if (const auto details = kErrorDetailsTag.SubjectOf(status)) {
+      details_ = absl::Base64Escape(*details);
+      headers_[size_++] = Header(kErrorTrailer, details_, NGHTTP2_NV_FLAG_NO_INDEX);
+    }
+  }
   StatusHeaders(const StatusHeaders&) = delete;
   StatusHeaders& operator=(const StatusHeaders&) = delete;
   const nghttp2_nv* data() const { return headers_.data(); }
-  size_t size() const { return message_.empty() ? 1 : 2; }
+  size_t size() const { return size_; }
 
  private:
   const std::string message_;
-  const std::array<nghttp2_nv, 2> headers_;
+  std::string details_;
+  std::array<nghttp2_nv, 3> headers_;
+  size_t size_ = 1;
 };
 
 bool EndsStream(const nghttp2_frame& frame) {
@@ -324,9 +335,12 @@ void Http2Endpoint::OnRequestFrame(Http2Stream& stream, const nghttp2_frame& fra
     if (frame.headers.cat != NGHTTP2_HCAT_REQUEST) {  // These are trailers.
       Require(stream, last && fits);
     } else if (!fits) {
-      owner_->OnHeaders(stream,
-                        ResourceExhausted("the headers of the request are larger than {} bytes",
-                                          options_.header_bytes_max));
+      owner_->OnHeaders(
+          stream,
+          WithReason(ErrorDetails::REASON_REQUEST_TOO_LARGE,
+                     ResourceExhausted("the headers of the request are larger than {} bytes",
+                                       options_.header_bytes_max),
+                     options_.header_bytes_max));
     } else if (Require(stream, stream.check.EndHeaders())) {
       owner_->OnHeaders(stream, absl::OkStatus());
     }

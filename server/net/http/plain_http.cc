@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <google/protobuf/util/json_util.h>
 #include <algorithm>
 #include <array>
 #include <cstdint>
@@ -10,6 +11,7 @@
 #include "absl/strings/match.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "proto/error_details.h"
 
 namespace kv::api {
 namespace {
@@ -40,6 +42,15 @@ std::string PercentDecode(std::string_view text) {
   return decoded;
 }
 
+std::string DetailsAsJson(const absl::Status& status) {
+  google::protobuf::util::JsonPrintOptions options;
+  options.preserve_proto_field_names = true;
+  std::string json;
+  const bool printed =
+      google::protobuf::util::MessageToJsonString(DetailsOf(status), &json, options).ok();
+  return printed ? json : "{}";
+}
+
 }  // namespace
 
 absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
@@ -57,7 +68,8 @@ absl::Status JsonSplitter::Add(std::string_view bytes, size_t bytes_max,
     if (!ignored) size = keeps_whole_ ? bytes.size() : Scan(bytes);
     received_ += size;
     if (received_ > bytes_max) {
-      return ResourceExhausted("the JSON text of the request is larger than {} bytes", bytes_max);
+      return MessageTooLarge(
+          fmt::format("the JSON text of the request is larger than {} bytes", bytes_max));
     }
     if (!ignored) text_ += bytes.substr(0, size);
     if (!ignored && depth_ == 0 && !keeps_whole_) Emit(messages);
@@ -108,12 +120,16 @@ void PlainHttp::BeginJson(const absl::Status& status) {
   code = HttpCodeOf(status.code());
   headers.emplace_back("Content-Type", "application/json");
   if (status.ok()) headers.emplace_back("Grpc-Metadata-Content-Type", "application/grpc");
+  if (!status.ok()) headers.emplace_back("Kvd-Error", DetailsAsJson(status));
   if (code == 401) headers.emplace_back("Www-Authenticate", PercentEncode(Message(status)));
 }
 
 std::string PlainHttp::ErrorBody(const absl::Status& status) const {
-  const std::string error = fmt::format(R"({{"code":{},"message":{}}})", status.raw_code(),
-                                        QuoteJson(TextForClients(status)));
+  // The body of etcd's methods stays as etcd sends it.
+  const bool is_own = target.find("/kvd/") != std::string::npos;
+  const std::string error = fmt::format(R"({{"code":{},"message":{}{}}})", status.raw_code(),
+                                        QuoteJson(TextForClients(status)),
+                                        is_own ? R"(,"details":)" + DetailsAsJson(status) : "");
   return streams ? fmt::format("{{\"error\":{}}}\n", error) : error;
 }
 

@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
+#include "absl/strings/str_split.h"
 #include "base/log_limit.h"
 #include "base/text.h"
 #include "proto/quota_share.h"
@@ -53,11 +54,40 @@ const MemberStatus& NewestMember(const Cluster& cluster) {
   return *std::ranges::max_element(cluster.members(), {}, &MemberStatus::applied_index);
 }
 
+void RemovePrivateWarnings(MemberStatus& member) {
+  // Members of 0.4.0 don't say which of their warnings are private.
+  constexpr uint32_t kPrivateWarningsVersion = 5;
+  const MemberStatus before = member;
+  member.clear_warnings();
+  member.clear_private_warnings();
+  member.clear_disk_hang_warning();
+  if (before.machine_version() < kPrivateWarningsVersion) return;
+  const std::string& url = before.backup().url();
+  for (int i = 0; i < before.warnings_size(); ++i) {
+    if (std::ranges::count(before.private_warnings(), i) > 0) continue;
+    if (!url.empty() && before.warnings(i).find(url) != std::string::npos) continue;
+    if (before.has_disk_hang_warning() && before.disk_hang_warning() == i) {
+      member.set_disk_hang_warning(member.warnings_size());
+    }
+    member.add_warnings(before.warnings(i));
+  }
+}
+
+// Lists the kvctl commands that `text` has in backticks.
+void AddCommands(const std::string& text, Problem& problem) {
+  const std::vector<std::string> parts = absl::StrSplit(text, '`');
+  for (size_t i = 1; i + 1 < parts.size(); i += 2) {
+    if (parts[i].starts_with("kvctl ")) problem.add_commands(parts[i]);
+  }
+}
+
 // Inserts a problem into `cluster`, keeping the most severe problems first.
 void AddProblem(Cluster& cluster, Problem::Severity severity, std::string summary,
                 std::string next_step) {
   Problem& problem = *cluster.add_problems();
   problem.set_severity(severity);
+  AddCommands(summary, problem);
+  AddCommands(next_step, problem);
   problem.set_summary(std::move(summary));
   problem.set_next_step(std::move(next_step));
   for (int i = cluster.problems_size() - 1; i > 0 && cluster.problems(i - 1).severity() < severity;
@@ -356,11 +386,10 @@ void CheckMember(const MemberStatus& member, Cluster& cluster, const HistoryShar
                "Until the peer port is protected, a member that loses its disk is not replaced. If "
                "such a member holds up the change, remove it with `kvctl member remove`.");
   }
-  for (const std::string& warning : member.warnings()) {
-    if (health_stats.slow_cause() == "disk" && warning.starts_with("slow disk")) {
-      continue;  // Already reported above.
-    }
-    AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, warning), "");
+  for (int i = 0; i < member.warnings_size(); ++i) {
+    const bool is_hang = member.has_disk_hang_warning() && member.disk_hang_warning() == i;
+    if (is_hang && health_stats.slow_cause() == "disk") continue;  // Already reported above.
+    AddProblem(cluster, Problem::WARNING, fmt::format("{}: {}", name, member.warnings(i)), "");
   }
 }
 
@@ -636,12 +665,7 @@ bool AuthenticatesClients(const Cluster& cluster) {
 void RemovePrivateFacts(Cluster& cluster) {
   for (MemberStatus& member : *cluster.mutable_members()) {
     member.clear_settings();
-    const auto is_private = [&url = member.backup().url()](const std::string& warning) {
-      return warning.starts_with("the peer port") ||
-             (!url.empty() && warning.find(url) != std::string::npos);
-    };
-    auto& warnings = *member.mutable_warnings();
-    warnings.erase(std::remove_if(warnings.begin(), warnings.end(), is_private), warnings.end());
+    RemovePrivateWarnings(member);
     member.clear_weak_peer_port();
     if (!member.error().empty()) member.set_error("it is not responding");
     if (member.has_disk_health()) member.mutable_disk_health()->clear_next_step();

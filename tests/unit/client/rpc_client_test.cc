@@ -199,7 +199,11 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
       {Code::kUnknown, "etcdserver: too many requests", WriteOutcome::kNotDone, true},
       {Code::kResourceExhausted, "etcdserver: too many requests", WriteOutcome::kNotDone, true},
       {Code::kResourceExhausted, "etcdserver: mvcc: database space exceeded",
-       WriteOutcome::kNotDone, false},
+       WriteOutcome::kUnknown, false},
+      {Code::kResourceExhausted, "Received message larger than max (9 vs. 8)",
+       WriteOutcome::kUnknown, false},
+      {Code::kResourceExhausted, "Sent message larger than max (9 vs. 8)", WriteOutcome::kNotDone,
+       false},
       {Code::kInvalidArgument, "etcdserver: request is too large", WriteOutcome::kNotDone, false},
       {Code::kNotFound, "etcdserver: requested lease not found", WriteOutcome::kNotDone, false},
       {Code::kFailedPrecondition, "etcdserver: not capable", WriteOutcome::kNotDone, false},
@@ -210,20 +214,31 @@ TEST_CASE("a write is retried only if it was certainly not carried out") {
   };
   for (const Case& c : cases) {
     INFO(c.text);
-    RetryDecision decision = ClassifyError(Kind::kWrite, c.code, c.text);
+    RetryDecision decision = ClassifyError(Kind::kWrite, {c.code, c.text});
     CHECK(decision.outcome == c.outcome);
     CHECK(decision.retry == c.retry);
     CHECK_FALSE((decision.retry && decision.outcome != WriteOutcome::kNotDone));
   }
 }
 
+TEST_CASE("the details of a member's error count instead of its code and text") {
+  const auto classify = [](ErrorDetails::Outcome outcome, const absl::Status& error) {
+    return ClassifyError(Kind::kWrite, WithOutcome(outcome, error));
+  };
+  const RetryDecision turned_away = classify(ErrorDetails::OUTCOME_NOT_APPLIED, Unavailable("any"));
+  CHECK((turned_away.retry && turned_away.outcome == WriteOutcome::kNotDone));
+  const RetryDecision lost =
+      classify(ErrorDetails::OUTCOME_UNKNOWN, Unavailable("etcdserver: no leader"));
+  CHECK((!lost.retry && lost.outcome == WriteOutcome::kUnknown));
+}
+
 TEST_CASE("a read is retried if another endpoint may answer it") {
-  CHECK(ClassifyError(Kind::kRead, Code::kUnavailable, "Socket closed").retry);
-  CHECK(ClassifyError(Kind::kRead, Code::kUnavailable, "etcdserver: leader changed").retry);
-  CHECK(ClassifyError(Kind::kRead, Code::kDeadlineExceeded, "").retry);
-  CHECK(ClassifyError(Kind::kRead, Code::kUnknown, "etcdserver: too many requests").retry);
-  CHECK_FALSE(ClassifyError(Kind::kRead, Code::kOutOfRange, "compacted").retry);
-  CHECK_FALSE(ClassifyError(Kind::kRead, Code::kInvalidArgument, "key is not provided").retry);
+  CHECK(ClassifyError(Kind::kRead, {Code::kUnavailable, "Socket closed"}).retry);
+  CHECK(ClassifyError(Kind::kRead, {Code::kUnavailable, "etcdserver: leader changed"}).retry);
+  CHECK(ClassifyError(Kind::kRead, {Code::kDeadlineExceeded, ""}).retry);
+  CHECK(ClassifyError(Kind::kRead, {Code::kUnknown, "etcdserver: too many requests"}).retry);
+  CHECK_FALSE(ClassifyError(Kind::kRead, {Code::kOutOfRange, "compacted"}).retry);
+  CHECK_FALSE(ClassifyError(Kind::kRead, {Code::kInvalidArgument, "key is not provided"}).retry);
 }
 
 TEST_CASE("invalid endpoints are refused with the reason") {

@@ -176,8 +176,7 @@ Task<pb::AuthenticateResponse> AuthService::LogIn(Call call, pb::AuthenticateReq
   const User* user = state->Find(name);
   if (user != nullptr && user->no_password) {
     parts_.audit.LoginFailed(call, name, "the user has no password");
-    co_return absl::UnknownError(
-        "auth: authentication failed, password was given for no password user");
+    co_return ToStatus(Error::kNoPasswordUser);
   }
   // The users may change during bcrypt, so the token gets the revision that the hash comes from.
   const Principal principal{name, state->revision};

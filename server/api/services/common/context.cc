@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/kv/kv_store.h"
 #include "server/replica/forward.h"
@@ -204,7 +205,8 @@ absl::Status ServiceContext::CheckStateUsable() const {
   const bool repair_offered =
       replica_.Status().core.repair.value_or(raft::RepairOffer::kNone) != raft::RepairOffer::kNone;
   if (!repair_offered && store_.IsTrusted()) return absl::OkStatus();
-  return absl::UnavailableError("this member's data is corrupt");
+  return WithReason(ErrorDetails::REASON_MEMBER_CORRUPT,
+                    absl::UnavailableError("this member's data is corrupt"));
 }
 
 void ServiceContext::Refresh() {

@@ -4,6 +4,7 @@
 
 #include "base/status.h"
 #include "base/status_tag.h"
+#include "proto/error_details.h"
 #include "server/api/services/common/responses.h"
 #include "server/net/http/grpc_wire.h"
 #include "storage/disk/disk_error.h"
@@ -79,7 +80,8 @@ Task<int64_t> InProcessClient::EnsureLease(const Call& call, int64_t lease) {
 absl::Status AsUnknown(const absl::Status& status) {
   const absl::Status unknown = absl::UnknownError(std::string(TextForClients(status)));
   // Drop the tags of a disk error, or the transport would log it and replace its text again.
-  return IsDiskError(status) ? unknown : WithTagsOf(status, unknown);
+  return IsDiskError(status) ? WithReason(ErrorDetails::REASON_DISK_ERROR, unknown)
+                             : WithTagsOf(status, unknown);
 }
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }

@@ -14,6 +14,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "base/version.h"
+#include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/rpc/errors.h"
 #include "server/kv/range.h"
@@ -222,10 +223,12 @@ absl::Status CheckEntryBytes(size_t request_bytes, size_t bytes_max) {
 
 absl::Status CheckKeyBytes(const PutRequest& request, size_t bytes_max) {
   if (request.key().size() <= bytes_max) return absl::OkStatus();
-  return InvalidArgument(
-      "the key is too long ({} bytes, limit {}); nothing was changed; use a shorter key, or raise "
-      "--max-key-bytes on all members",
-      request.key().size(), bytes_max);
+  return WithReason(ErrorDetails::REASON_REQUEST_TOO_LARGE,
+                    InvalidArgument("the key is too long ({} bytes, limit {}); nothing was "
+                                    "changed; use a shorter key, or raise "
+                                    "--max-key-bytes on all members",
+                                    request.key().size(), bytes_max),
+                    bytes_max);
 }
 
 absl::Status CheckKeyBytes(const TxnRequest& request, size_t bytes_max) {

@@ -1,90 +1,90 @@
 #include "server/api/services/kv/native_errors.h"
 
-#include <array>
+#include <string>
 #include <string_view>
 
 #include "base/status.h"
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 #include "server/net/http/grpc_wire.h"
 
 namespace kv::api {
 namespace {
 
-// A rule that translates one error of the etcd API for kvd.v1.KV.
-struct NativeError {
-  std::string_view original;  // The beginning of the original message.
-  absl::StatusCode code;
-  std::string_view text = {};  // If empty, the original message is kept.
-};
-
-constexpr std::string_view kWrongPassword = "invalid user name or password";
-constexpr std::string_view kBadToken = "the token is invalid or has expired; authenticate again";
-
-constexpr auto kNativeErrors = std::to_array<NativeError>({
-    {Error::kEmptyKey.text, Error::Code::kInvalidArgument, "the key must not be empty"},
-    {Error::kKeyNotFound.text, Error::Code::kNotFound,
-     "keep_ttl needs an existing key, but the key has expired or does not exist; nothing was "
-     "changed; set ttl_seconds to create it"},
-    {"a request to ", Error::Code::kInvalidArgument},
-    {"the headers of the request are larger", Error::Code::kInvalidArgument},
-    {Error::kUserEmpty.text, Error::Code::kUnauthenticated,
-     "credentials are missing; call Authenticate, and send its token in the metadata "
-     "\"authorization: Bearer TOKEN\""},
-    {Error::kAuthFailed.text, Error::Code::kUnauthenticated, kWrongPassword},
-    {"auth: authentication failed", Error::Code::kUnauthenticated, kWrongPassword},
-    {Error::kInvalidAuthToken.text, Error::Code::kUnauthenticated, kBadToken},
-    {Error::kAuthOldRevision.text, Error::Code::kUnauthenticated, kBadToken},
-    {Error::kCompacted.text, Error::Code::kOutOfRange,
-     "the revision has been compacted; start over from the current contents"},
-    {Error::kFutureRevision.text, Error::Code::kOutOfRange,
-     "the revision is in the future; the store has not reached it"},
-    {Error::kNoSpace.text, Error::Code::kResourceExhausted,
-     "the store is full; the request was not applied; see \"kvctl status\""},
-    {Error::kTooManyRequests.text, Error::Code::kResourceExhausted,
-     "this member is overloaded; the request was not applied; try again later"},
-    {Error::kNoLeader.text, Error::Code::kUnavailable, "this member has no leader"},
-    {Error::kLeaderChanged.text, Error::Code::kUnavailable, "the leader changed"},
-    {Error::kStopped.text, Error::Code::kUnavailable, "this member is stopping"},
-    {Error::kTimeout.text, Error::Code::kUnavailable,
-     "this member could not catch up with the leader in time"},
-    {Error::kNotSupportedForLearner.text, Error::Code::kUnavailable,
-     "this member is a learner, which serves only reads with allow_stale"},
-});
+// Returns the native code and text of an error that kvd shares with etcd's API.
+absl::Status Reword(const absl::Status& error, const ErrorDetails& details) {
+  std::string_view text = TextForClients(error);
+  const bool from_etcd = FindEtcdError(text) != nullptr;
+  switch (details.reason()) {
+    case ErrorDetails::REASON_REQUEST_TOO_LARGE:
+      if (!from_etcd && !kMessageTooLargeTag.IsOn(error)) return InvalidArgument(text);
+      return InvalidArgument(
+          "the request is too large; the limit is {} bytes (--max-request-bytes)", details.limit());
+    case ErrorDetails::REASON_TOO_MANY_OPERATIONS:
+      return InvalidArgument(
+          "the batch is too large; the limit is {} keys, conditions or writes (--max-txn-ops)",
+          details.limit());
+    case ErrorDetails::REASON_RESPONSE_TOO_LARGE:
+      return InvalidArgument("the response is larger than {} bytes; read fewer keys at a time",
+                             details.limit());
+    case ErrorDetails::REASON_KEY_NOT_FOUND:
+      if (!from_etcd) break;
+      return NotFound(
+          "keep_ttl needs an existing key, but the key has expired or does not exist; nothing was "
+          "changed; set ttl_seconds to create it");
+    case ErrorDetails::REASON_CREDENTIALS_MISSING:
+      return absl::UnauthenticatedError(
+          "credentials are missing; call Authenticate, and send its token in the metadata "
+          "\"authorization: Bearer TOKEN\"");
+    case ErrorDetails::REASON_CREDENTIALS_REJECTED:
+      if (!from_etcd) break;
+      return absl::UnauthenticatedError("invalid user name or password");
+    case ErrorDetails::REASON_TOKEN_INVALID:
+      return absl::UnauthenticatedError("the token is invalid or has expired; authenticate again");
+    case ErrorDetails::REASON_COMPACTED:
+      return OutOfRange("the revision has been compacted; start over from the current contents");
+    case ErrorDetails::REASON_FUTURE_REVISION:
+      return OutOfRange("the revision is in the future; the store has not reached it");
+    case ErrorDetails::REASON_STORE_FULL:
+      return ResourceExhausted(
+          "the store is full; the request was not applied; see \"kvctl status\"");
+    case ErrorDetails::REASON_OVERLOADED:
+      if (!from_etcd) break;
+      return ResourceExhausted(
+          "this member is overloaded; the request was not applied; try again later");
+    case ErrorDetails::REASON_NO_LEADER:
+      return Unavailable("this member has no leader");
+    case ErrorDetails::REASON_LEADER_CHANGED:
+      return Unavailable("the leader changed");
+    case ErrorDetails::REASON_STOPPING:
+      return Unavailable("this member is stopping");
+    case ErrorDetails::REASON_TIMED_OUT:
+      if (!from_etcd) break;
+      if (!IsNotApplied(details)) return absl::DeadlineExceededError("the request timed out");
+      return Unavailable("this member could not catch up with the leader in time");
+    case ErrorDetails::REASON_LEARNER:
+      return Unavailable("this member is a learner, which serves only reads with allow_stale");
+    default:
+      break;
+  }
+  if (text == Error::kEmptyKey.text) return InvalidArgument("the key must not be empty");
+  constexpr std::string_view kEtcdPrefix = "etcdserver: ";
+  if (text.starts_with(kEtcdPrefix)) text.remove_prefix(kEtcdPrefix.size());
+  return {error.code(), std::string(text)};
+}
 
 }  // namespace
 
-absl::Status NativeErrors::operator()(const absl::Status& error) const {
-  absl::StatusCode code = error.code();
-  std::string_view text = TextForClients(error);
-  if (text == Error::kRequestTooLarge.text || text.starts_with("grpc: received message") ||
-      text.starts_with("the JSON text of the request is larger")) {
-    return InvalidArgument("the request is too large; the limit is {} bytes (--max-request-bytes)",
-                           request_bytes_max);
-  }
-  if (text == Error::kTooManyOps.text) {
-    return InvalidArgument(
-        "the batch is too large; the limit is {} keys, conditions or writes (--max-txn-ops)",
-        txn_ops_max);
-  }
-  if (text.starts_with("the response is larger than")) {
-    return InvalidArgument("{}; read fewer keys at a time", text.substr(0, text.find(';')));
-  }
-  if (writes && text == Error::kTimeout.text) {
-    code = absl::StatusCode::kDeadlineExceeded;
-    text = "the request timed out";
-  }
-  for (const NativeError& known : kNativeErrors) {
-    if (!text.starts_with(known.original)) continue;
-    code = known.code;
-    if (!known.text.empty()) text = known.text;
-    break;
-  }
-  constexpr std::string_view kEtcdPrefix = "etcdserver: ";
-  if (text.starts_with(kEtcdPrefix)) text.remove_prefix(kEtcdPrefix.size());
+absl::Status ToNativeError(const absl::Status& error) {
+  const ErrorDetails details = DetailsOf(error);
+  const absl::Status reworded = Reword(error, details);
   std::string_view outcome;
-  if (code == absl::StatusCode::kUnavailable) outcome = "; the request was not applied";
-  if (writes && code == absl::StatusCode::kDeadlineExceeded) outcome = "; it may have been applied";
-  return MakeStatus(code, "{}{}", text, outcome);
+  if (IsNotApplied(details)) {
+    if (absl::IsUnavailable(reworded)) outcome = "; the request was not applied";
+  } else if (absl::IsUnavailable(reworded) || absl::IsDeadlineExceeded(reworded)) {
+    outcome = "; it may have been applied";
+  }
+  return WithDetails(MakeStatus(reworded.code(), "{}{}", Message(reworded), outcome), details);
 }
 
 }  // namespace kv::api

@@ -4,19 +4,11 @@
 // All other code, including metrics and logs, sees the same errors for both APIs.
 #pragma once
 
-#include <cstddef>
-
 #include "absl/status/status.h"
 
 namespace kv::api {
 
-struct NativeErrors {
-  absl::Status operator()(const absl::Status& error) const;
-
-  bool writes = false;  // Whether the method changes keys.
-  // The limits that "too large" errors report.
-  size_t request_bytes_max = 0;
-  size_t txn_ops_max = 0;
-};
+// `error` must have complete details (client_errors.h), which the result keeps.
+absl::Status ToNativeError(const absl::Status& error);
 
 }  // namespace kv::api

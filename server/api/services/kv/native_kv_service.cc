@@ -12,6 +12,7 @@
 #include "base/log_limit.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "proto/error_details.h"
 #include "server/api/services/common/responses.h"
 #include "server/api/services/kv/native_errors.h"
 #include "server/api/services/kv/page_stream.h"
@@ -47,21 +48,20 @@ void AddCondition(TxnRequest& txn, const std::string& key, Revision mod_revision
 // Describes the first of the `conditions` that did not hold.
 absl::Status ConditionFailed(const std::vector<std::pair<std::string, Revision>>& conditions,
                              const TxnResponse& response) {
-  auto condition = conditions.begin();
-  for (const etcdserverpb::ResponseOp& read : response.responses()) {
-    const auto& [key, expected] = *condition++;
-    const auto& found = read.response_range().kvs();
+  for (int i = 0; i < response.responses_size(); ++i) {
+    const auto& [key, expected] = conditions[static_cast<size_t>(i)];
+    const auto& found = response.responses(i).response_range().kvs();
     const Revision actual = found.empty() ? 0 : found.Get(0).mod_revision();
     if (actual == expected) continue;
-    if (actual == 0) {
-      return FailedPrecondition("key {} does not exist; nothing was changed", QuoteForLog(key));
-    }
-    if (expected == 0) {
-      return FailedPrecondition("key {} already exists, with mod_revision {}; nothing was changed",
-                                QuoteForLog(key), actual);
-    }
-    return FailedPrecondition("key {} has mod_revision {}, not {}; nothing was changed",
-                              QuoteForLog(key), actual, expected);
+    std::string why = fmt::format("has mod_revision {}, not {}", actual, expected);
+    if (expected == 0) why = fmt::format("already exists, with mod_revision {}", actual);
+    if (actual == 0) why = "does not exist";
+    ErrorDetails details;
+    details.set_reason(ErrorDetails::REASON_CONDITION_FAILED);
+    details.set_condition(i);
+    details.set_mod_revision(actual);
+    return WithDetails(FailedPrecondition("key {} {}; nothing was changed", QuoteForLog(key), why),
+                       details);
   }
   return absl::InternalError("a transaction failed although its conditions hold");
 }
@@ -168,7 +168,8 @@ absl::StatusOr<RangeRequest> WatchToRange(const v1::WatchRequest& watch) {
 }
 
 absl::Status KeyNotFoundAt(Revision revision) {
-  return NotFound("key not found at revision {}", revision);
+  return WithReason(ErrorDetails::REASON_KEY_NOT_FOUND,
+                    NotFound("key not found at revision {}", revision));
 }
 
 }  // namespace
@@ -188,12 +189,10 @@ void NativeKvService::AddTo(RpcService& rpcs) {
 }
 
 RpcMethod NativeKvService::WithNativeErrors(const Method& rule, RpcMethod method) const {
-  const std::string_view name = rule.name();
-  const bool writes = name.starts_with("Put") || name.starts_with("Delete") || name == "Batch";
-  method.translate = NativeErrors{.writes = writes,
-                                  .request_bytes_max = parts_.options.request_bytes_max,
-                                  .txn_ops_max = parts_.options.txn_ops_max};
-  if (!writes) return method;
+  method.translate = [complete = std::move(method.translate)](const absl::Status& error) {
+    return ToNativeError(complete(error));
+  };
+  if (rule.effect() != Effect::kAtomic) return method;
   method.start = [this, start = std::move(method.start)](std::shared_ptr<RpcCall> call,
                                                          std::string message) {
     // If there is no leader, give up shortly before the client's deadline. The client then learns

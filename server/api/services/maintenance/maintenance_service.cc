@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 #include "base/version.h"
-#include "proto/error_texts.h"
+#include "proto/error_details.h"
 #include "server/api/rpc/errors.h"
 #include "server/api/services/common/responses.h"
 #include "server/api/services/common/validate.h"
@@ -50,9 +50,10 @@ absl::Status CheckRoomToExport(DiskSpace disk, uint64_t backlog_bytes, uint64_t 
   const uint64_t needed = disk.used + 2 * more_bytes + kMarginBytes;
   // As in the SpaceGuard, log entries kept for lagging members (the backlog) count as free space.
   if (disk.total() == 0 || disk.free + 2 * backlog_bytes > needed) return absl::OkStatus();
-  return ResourceExhausted(
-      "not enough disk space to sort the keys for a backup in etcd's format; expand the member's "
-      "disk, or start it with --snapshot-format=kvd");
+  return WithReason(ErrorDetails::REASON_STORE_FULL,
+                    ResourceExhausted("not enough disk space to sort the keys for a backup in "
+                                      "etcd's format; expand the member's "
+                                      "disk, or start it with --snapshot-format=kvd"));
 }
 
 OpenedFile OpenInEtcdFormat(const MaintenanceService::Parts& parts, const std::string& path,
@@ -139,7 +140,9 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
   const bool is_stalled = parts_.store.health() == raft::Health::kStalled;
-  if (replica.core.repair) response.add_errors(is_stalled ? kStalledText : "disk corruption");
+  if (replica.core.repair)
+    response.add_errors(is_stalled ? "damaged disk; the member cannot apply its log"
+                                   : "disk corruption");
   const std::shared_ptr<const MaintenanceState> maintenance = parts_.store.maintenance();
   for (const RaisedAlarm& alarm : maintenance->alarms()) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.
@@ -225,7 +228,9 @@ Task<etcdserverpb::MoveLeaderResponse> MaintenanceService::MoveLeader(
   });
   if (error == ReplicaError::kNone) co_return etcdserverpb::MoveLeaderResponse();
   if (error != ReplicaError::kNotAccepted) co_return ToStatus(error);
-  co_return UnknownError("etcdserver: request timed out, leader transfer took too long");
+  co_return WithReason(
+      ErrorDetails::REASON_TIMED_OUT,
+      UnknownError("etcdserver: request timed out, leader transfer took too long"));
 }
 
 Task<etcdserverpb::DowngradeResponse> MaintenanceService::Downgrade(

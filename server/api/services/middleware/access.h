@@ -32,6 +32,13 @@ enum class ServedBy {
   kProcess,
 };
 
+// What a call changes, which determines what its errors can promise.
+enum class Effect {
+  kNone,
+  kAtomic,   // It makes its changes in one step, or reports a partial change itself.
+  kInSteps,  // A shutdown can interrupt it after it has changed something.
+};
+
 struct AccessRule {
   std::string_view method;  // Service/Method, without the package.
   Need need;
@@ -160,6 +167,52 @@ inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
     "Browse/Salvage",
 });
 
+// The methods with Effect::kNone and Effect::kInSteps. All others are atomic.
+inline constexpr auto kReadOnlyMethods =
+    std::to_array<std::string_view>({"KV/Range",
+                                     "KV/RangeStream",
+                                     "KV/Get",
+                                     "KV/BatchGet",
+                                     "KV/GetTtl",
+                                     "KV/Scan",
+                                     "KV/Watch",
+                                     "KV/Authenticate",
+                                     "Watch/Watch",
+                                     "Lease/LeaseTimeToLive",
+                                     "Lease/LeaseLeases",
+                                     "Election/Leader",
+                                     "Election/Observe",
+                                     "Browse/Children",
+                                     "Browse/Search",
+                                     "Browse/Value",
+                                     "Browse/Leases",
+                                     "Browse/LeaseOwners",
+                                     "Browse/Locks",
+                                     "Browse/Salvage",
+                                     "Quotas/List",
+                                     "Cluster/MemberList",
+                                     "Maintenance/Status",
+                                     "Maintenance/Hash",
+                                     "Maintenance/HashKV",
+                                     "Maintenance/Snapshot",
+                                     "Auth/Authenticate",
+                                     "Auth/AuthStatus",
+                                     "Auth/UserGet",
+                                     "Auth/UserList",
+                                     "Auth/RoleGet",
+                                     "Auth/RoleList",
+                                     "Admin/NodeStatus",
+                                     "Admin/RecoveryFacts",
+                                     "Admin/DebugInfo",
+                                     "Admin/ClusterStatus",
+                                     "Admin/Activity",
+                                     "Health/Check",
+                                     "Health/Watch",
+                                     "ServerReflection/ServerReflectionInfo"});
+inline constexpr auto kMethodsInSteps = std::to_array<std::string_view>(
+    {"Lease/LeaseKeepAlive", "Lock/Lock", "Election/Campaign", "Maintenance/MoveLeader",
+     "Maintenance/Defragment", "Admin/Erase"});
+
 // A method with its row of kAccessRules, which is looked up at compile time.
 class Method {
  public:
@@ -170,6 +223,8 @@ class Method {
     }
     if (rule_.method.empty()) std::abort();  // Add the method to kAccessRules.
     timed_ = std::ranges::count(kUntimedMethods, rule_.method) == 0;
+    if (std::ranges::count(kReadOnlyMethods, rule_.method) > 0) effect_ = Effect::kNone;
+    if (std::ranges::count(kMethodsInSteps, rule_.method) > 0) effect_ = Effect::kInSteps;
   }
 
   std::string_view full_name() const { return rule_.method; }
@@ -179,10 +234,12 @@ class Method {
   ServedBy served_by() const { return rule_.served_by; }
   std::string_view purpose() const { return rule_.purpose; }
   bool timed() const { return timed_; }
+  Effect effect() const { return effect_; }
 
  private:
   AccessRule rule_{};
   bool timed_ = true;
+  Effect effect_ = Effect::kAtomic;
 };
 
 }  // namespace kv::api

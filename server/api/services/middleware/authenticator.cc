@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "base/status_tag.h"
+#include "proto/error_details.h"
 #include "server/api/services/middleware/rpc_service.h"
 #include "server/kv/kv_store.h"
 
@@ -143,8 +144,10 @@ std::function<bool()> Authenticator::TokenEnded(const Call& call) const {
 void Authenticator::CheckLargeRequest(const Method& rule, const std::shared_ptr<RpcCall>& call,
                                       RpcMethod::Checked done) const {
   if (rule.need() == Need::kNothing) {
-    return std::move(done)(ResourceExhausted("a request to {} may have at most {} bytes",
-                                             rule.full_name(), kAnonymousBytesMax));
+    return std::move(done)(WithReason(ErrorDetails::REASON_REQUEST_TOO_LARGE,
+                                      ResourceExhausted("a request to {} may have at most {} bytes",
+                                                        rule.full_name(), kAnonymousBytesMax),
+                                      kAnonymousBytesMax));
   }
   // Authenticate a copy of the Call, because for a stream the service is already using the
   // original.

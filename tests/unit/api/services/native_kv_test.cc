@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 #include "proto/kvd/v1/kv.grpc.pb.h"
 #include "server/api/services/kv/native_errors.h"
@@ -322,10 +323,10 @@ TEST_CASE("native errors state the limit, and whether a write may have been appl
     CHECK(status.error_code() == grpc::StatusCode::INVALID_ARGUMENT);
     CHECK(status.error_message().find("the limit is 4096 bytes") != std::string::npos);
   }
-  const NativeErrors for_write{.writes = true};
-  const NativeErrors for_read{.writes = false};
-  CHECK(absl::IsDeadlineExceeded(for_write(ToStatus(Error::kTimeout))));
-  CHECK(absl::IsUnavailable(for_read(ToStatus(Error::kTimeout))));
+  const absl::Status timeout = ToStatus(Error::kTimeout);
+  CHECK(absl::IsDeadlineExceeded(ToNativeError(timeout)));
+  CHECK(
+      absl::IsUnavailable(ToNativeError(WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, timeout))));
 }
 
 TEST_CASE("a learner only serves reads that allow stale data") {

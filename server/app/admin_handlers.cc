@@ -183,7 +183,7 @@ api::AdminHandlers MakeAdminHandlers(Node* node, const PortSecurity* security,
                              const cluster::NodeStatus& node_status) mutable {
       kvd::v1::NodeStatusResponse response = OwnNodeStatus(*node, node_status);
       for (const std::string& warning : security->warnings()) response.add_warnings(warning);
-      response.set_stalled(node->store().health() == raft::Health::kStalled);
+      if (node->has_store()) response.set_stalled(node->store().health() == raft::Health::kStalled);
       response.set_has_peer_secret(security->peer() != nullptr && security->peer()->has_secret());
       caller.Answer(std::move(response));
     });

@@ -105,6 +105,8 @@ class Node {
 
   // Thread-safe. May be called before Start.
   MembershipStatus membership_status() const { return context_.status(); }
+  // Whether store() exists yet. Call it only on the node's loop.
+  bool has_store() const { return machine_ != nullptr; }
   // `done` runs on the node's loop, unless the node is destroyed first.
   void ReadNodeStatus(absl::AnyInvocable<void(cluster::NodeStatus) &&> done);
   // Collects the status of all known peers, with this node first, and then spends up to

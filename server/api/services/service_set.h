@@ -14,7 +14,6 @@
 #include "server/api/services/grpc/health_service.h"
 #include "server/api/services/grpc/reflection_service.h"
 #include "server/api/services/kv/browse_service.h"
-#include "server/api/services/kv/native_kv_service.h"
 #include "server/api/services/kv/quota_service.h"
 #include "server/api/services/lock/election_service.h"
 #include "server/api/services/lock/lock_service.h"
@@ -22,6 +21,7 @@
 #include "server/api/services/maintenance/maintenance_service.h"
 #include "server/api/services/middleware/authenticator.h"
 #include "server/api/services/middleware/rpc_service.h"
+#include "server/api/services/native/native_kv_service.h"
 #include "server/api/services/watch/stale_watch_guard.h"
 #include "server/api/services/watch/watch_service.h"
 

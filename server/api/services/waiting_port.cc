@@ -15,8 +15,8 @@
 #include "server/api/auth/secrets.h"
 #include "server/api/auth/service_accounts.h"
 #include "server/api/rpc/errors.h"
-#include "server/api/services/kv/native_errors.h"
 #include "server/api/services/middleware/rpc_service.h"
+#include "server/api/services/native/native_errors.h"
 
 namespace kv::api {
 

@@ -9,7 +9,7 @@
 #include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 #include "proto/kvd/v1/kv.grpc.pb.h"
-#include "server/api/services/kv/native_errors.h"
+#include "server/api/services/native/native_errors.h"
 #include "tests/unit/api/services/lone_member.h"
 
 namespace kv::api {

@@ -1,4 +1,4 @@
-#include "server/api/services/kv/native_errors.h"
+#include "server/api/services/native/native_errors.h"
 
 #include <string>
 #include <string_view>

@@ -1,4 +1,4 @@
-#include "server/api/services/kv/native_kv_service.h"
+#include "server/api/services/native/native_kv_service.h"
 
 #include <algorithm>
 #include <functional>
@@ -14,8 +14,8 @@
 #include "base/text.h"
 #include "proto/error_details.h"
 #include "server/api/services/common/responses.h"
-#include "server/api/services/kv/native_errors.h"
 #include "server/api/services/kv/page_stream.h"
+#include "server/api/services/native/native_errors.h"
 #include "server/kv/ttl_leases.h"
 
 namespace kv::api {

@@ -14,6 +14,7 @@ kv_module(kvctl COLD
        remote/undo.cc
        keys/browse_commands.cc keys/bulk_writes.cc keys/compare_command.cc keys/delete_command.cc keys/edit_command.cc
        keys/export_command.cc keys/find_command.cc keys/history_command.cc keys/import_command.cc
+       keys/increment_command.cc
        keys/import_progress.cc keys/import_tree.cc keys/kv_commands.cc keys/lease_commands.cc keys/lock_commands.cc
        keys/program.cc keys/put_command.cc keys/supervisor.cc keys/txn_command.cc keys/txn_requests.cc
        keys/txn_syntax.cc keys/watch_command.cc keys/watch_reload.cc

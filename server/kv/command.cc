@@ -5,6 +5,7 @@
 
 #include <utility>
 
+#include "base/bytes.h"
 #include "base/check.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -91,6 +92,20 @@ std::string EncodeContinuesRevoke() {
   return suffix.SerializeAsString();
 }
 
+std::string EncodeIncrement() {
+  kvd::internal::Command suffix;
+  suffix.set_min_version(kSessionVersion);
+  suffix.set_increment(true);
+  return suffix.SerializeAsString();
+}
+
+std::string EncodeTtlList(const std::vector<uint32_t>& ttls) {
+  kvd::internal::Command suffix;
+  suffix.set_min_version(kSessionVersion);
+  for (const uint32_t ttl : ttls) PutU32(*suffix.mutable_ttls(), ttl);
+  return suffix.SerializeAsString();
+}
+
 std::optional<CommandView> ReadCommand(std::string_view bytes) {
   using kvd::internal::Command;
   CommandView command;
@@ -103,6 +118,11 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
     if (number == Command::kAuthorizedFieldNumber) command.authorized = value != 0;
     if (number == Command::kContinuesRevokeFieldNumber) command.continues_revoke = value != 0;
     if (number == Command::kTtlPutsFieldNumber) command.ttl_puts = value != 0;
+    if (number == Command::kSessionFieldNumber) command.identity.session = value;
+    if (number == Command::kSessionNonceFieldNumber) command.identity.nonce = value;
+    if (number == Command::kSequenceFieldNumber) command.identity.sequence = value;
+    if (number == Command::kChecksumFieldNumber) command.identity.checksum = narrow;
+    if (number == Command::kIncrementFieldNumber) command.increment = value != 0;
     if (number == Command::kKeysMaxFieldNumber) command.keys_max = value;
     if (number == Command::kDeletionBytesMaxFieldNumber) command.deletion_bytes_max = value;
     if (number == Command::kTimeMsFieldNumber) command.time_ms = static_cast<int64_t>(value);
@@ -110,9 +130,16 @@ std::optional<CommandView> ReadCommand(std::string_view bytes) {
   const auto on_bytes = [&command](int number, std::string_view value) {
     if (number == Command::kBodyFieldNumber) command.body = value;
     if (number == Command::kUserFieldNumber) command.user = value;
+    if (number == Command::kTtlsFieldNumber) command.ttls = value;
     if (number == Command::kRateChargesFieldNumber) command.rate_charges = value;
   };
   if (!VisitFields(bytes, on_integer, on_bytes)) return std::nullopt;
+  // Older members ignore these fields, so they have no meaning in a command that those may apply.
+  if (command.min_version < kSessionVersion) {
+    command.identity = {};
+    command.increment = false;
+    command.ttls = {};
+  }
   return command;
 }
 

@@ -5,6 +5,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "absl/status/statusor.h"
 #include "base/principal.h"
@@ -15,6 +16,9 @@ enum Kind : int;
 }
 
 namespace kv {
+
+// The cluster version that added sessions, increments and the list of TTLs.
+inline constexpr uint32_t kSessionVersion = 5;
 
 // `min_version` is the lowest cluster version that supports the command (cluster_version.h).
 std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
@@ -30,6 +34,17 @@ std::string WithPrincipal(std::string_view command, const Principal& principal);
 std::string EncodeCommandTime(int64_t unix_millis);
 std::string EncodeAuthorized();
 std::string EncodeContinuesRevoke();
+// These also set the min_version that they need.
+std::string EncodeIncrement();
+std::string EncodeTtlList(const std::vector<uint32_t>& ttls);
+
+// Identifies the attempts of one write (sessions.h).
+struct WriteIdentity {
+  uint64_t session = 0;  // 0 if the write has no identity.
+  uint64_t nonce = 0;
+  uint64_t sequence = 0;
+  uint32_t checksum = 0;
+};
 
 // A decoded Command; command.proto documents the fields. The string views point into the log entry.
 struct CommandView {
@@ -46,6 +61,9 @@ struct CommandView {
   uint64_t deletion_bytes_max = 0;
   bool continues_revoke = false;
   bool ttl_puts = false;
+  WriteIdentity identity = {};
+  bool increment = false;
+  std::string_view ttls = {};
 };
 // Returns nullopt if `bytes` is not a valid Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);

@@ -33,6 +33,7 @@ std::optional<CommandTraits> TraitsOf(uint32_t kind) {
     case LEASE_REVOKE:           return Row<etcd::LeaseRevokeRequest>(kLeases, kUser, kCorrupt, kKeys);
     case LEASE_EXPIRE:           return Row<own::LeaseExpiry>(kLeases, kMember, kCorrupt, kKeys);
     case LEASE_CHECKPOINT:       return Row<own::LeaseCheckpoints>(kLeases, kMember);
+    case SESSION_OPEN:           return Row<own::SessionOpen>(kSessions, kUser);
     case ALARM:                  return Row<etcd::AlarmRequest>(kMaintenance, kMember);
     case DOWNGRADE:              return Row<etcd::DowngradeRequest>(kMaintenance, kAdmin);
     case STOP_PERMIT:            return Row<own::RestartLock>(kMaintenance, kMember);

@@ -25,6 +25,7 @@ struct CommandTraits {
   enum class Part : uint8_t {
     kStore,
     kLeases,
+    kSessions,
     kQuotas,
     kUsers,
     kTokens,

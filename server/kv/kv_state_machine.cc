@@ -20,6 +20,7 @@
 #include "server/kv/ttl_leases.h"
 #include "server/kv/txn.h"
 #include "server/kv/upcoming_keys.h"
+#include "server/kv/write_result.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 
@@ -162,6 +163,29 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
   return ReplyWithRevision(batch.revision(), etcdserverpb::CompactionResponse());
 }
 
+Reply ExecuteTxn(Batch& batch, const CommandView& command, const Committed& committed,
+                 uint32_t cluster_version, std::vector<LeaseChange>& lease_changes) {
+  ASSIGN_OR_RETURN(auto request, BodyOf<etcdserverpb::TxnRequest>(command));
+  const Index index = committed.entry->index;
+  if (HasTtlPuts(command)) {
+    RETURN_IF_ERROR(ResolveTtls(batch, index, cluster_version, request, lease_changes));
+  } else if (!command.ttls.empty()) {
+    RETURN_IF_ERROR(ResolveTtlList(batch, index, command.ttls, request, lease_changes));
+  }
+  int64_t sum = 0;
+  if (command.increment) {
+    ASSIGN_OR_RETURN(sum, ResolveIncrement(batch, request));
+  }
+  Reply reply = DoTxn(batch, request, LimitsOf(command), command.over_rate, committed.wants_reply);
+  const bool wants_result = command.increment || command.identity.session != 0;
+  if (!wants_result || !committed.wants_reply || !reply.status.ok()) return reply;
+  etcdserverpb::TxnResponse response;
+  KV_CHECK(response.ParseFromString(reply.body));
+  kvd::internal::WriteResult result = ResultOfTxn(request.compare(), response);
+  if (command.increment && response.succeeded()) result.set_number(sum);
+  return Reply(result.SerializeAsString());
+}
+
 Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& committed,
                      uint32_t cluster_version, std::vector<LeaseChange>& lease_changes) {
   const bool wants_reply = committed.wants_reply;
@@ -175,14 +199,8 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& 
       ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::DeleteRangeRequest>(command));
       return DoDeleteRange(batch, request, LimitsOf(command), wants_reply);
     }
-    case kvd::internal::TXN: {
-      ASSIGN_OR_RETURN(auto request, BodyOf<etcdserverpb::TxnRequest>(command));
-      if (HasTtlPuts(command)) {
-        RETURN_IF_ERROR(
-            ResolveTtls(batch, committed.entry->index, cluster_version, request, lease_changes));
-      }
-      return DoTxn(batch, request, LimitsOf(command), command.over_rate, wants_reply);
-    }
+    case kvd::internal::TXN:
+      return ExecuteTxn(batch, command, committed, cluster_version, lease_changes);
     case kvd::internal::COMPACT:
       return ExecuteCompaction(batch, command);
     default:
@@ -320,6 +338,7 @@ absl::Status KvStateMachine::DryRun(std::string_view bytes) {
 
 void KvStateMachine::RollBackPending(std::shared_ptr<const Users> users,
                                      std::shared_ptr<const TokenExpiries> token_expiries) {
+  sessions_.reset();
   pending_ = store_.metadata();
   pending_.users = std::move(users);
   pending_.token_expiries = std::move(token_expiries);
@@ -328,6 +347,12 @@ void KvStateMachine::RollBackPending(std::shared_ptr<const Users> users,
 std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> map = mvcc();
+  if (!sessions_) {
+    absl::StatusOr<SessionTable> loaded =
+        SessionTable::Load(map->Latest(), options_.session_limits);
+    if (!Require(loaded.status())) return {};
+    sessions_ = std::make_unique<SessionTable>(*std::move(loaded));
+  }
   const AppliedState state = map->applied_state();
   Position applied = state.applied;
   uint64_t digest = state.digest;
@@ -383,7 +408,10 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   const bool compacts = batch.compacted() != state.compacted;
   AppliedRevisions revisions = RevisionsFor(store_.apply_listener().get(), state.revision, batch);
   backend_.CountChanges(batch.changes());
-  if (!Require(map->Commit(std::move(batch), applied, digest))) return {};
+  if (!Require(map->Commit(std::move(batch), applied, digest))) {
+    sessions_.reset();
+    return {};
+  }
   // Flush if a permission was revoked. Otherwise a crash could undo the revocation, and
   // serializable reads would use the old permission until the log is replayed.
   const bool revokes_permissions = RevokesPermissions(users_before, pending_.users);
@@ -404,8 +432,12 @@ Reply KvStateMachine::ApplyEntry(Batch& batch, const Committed& committed,
     const std::optional<CommandView> command = ReadCommand(entry.data);
     if (command) batch.SetTime(command->time_ms);
     const absl::Status well_formed = CheckFormat(command, pending_.cluster_version);
-    Reply reply =
-        well_formed.ok() ? Execute(batch, *command, committed, lease_changes) : well_formed;
+    Reply reply = well_formed;
+    if (well_formed.ok()) {
+      reply = command->identity.session == 0
+                  ? Execute(batch, *command, committed, lease_changes)
+                  : ExecuteOnce(batch, *command, committed, lease_changes);
+    }
     batch.Finish();
     return reply;
   }
@@ -426,6 +458,23 @@ void KvStateMachine::NotifyListener(AppliedRevisions applied) {
   if (listener != nullptr && listener->WantsEvents()) listener->OnApplied(std::move(applied));
 }
 
+Reply KvStateMachine::ExecuteOnce(Batch& batch, const CommandView& command,
+                                  const Committed& committed,
+                                  std::vector<LeaseChange>& lease_changes) {
+  const std::string_view user = command.user.value_or("");
+  // Invalid credentials turn only this attempt away, and must not reveal the session's result.
+  if (pending_.users->enabled) {
+    RETURN_IF_ERROR(
+        Permissions(pending_.users, {std::string(user), command.auth_revision}).CheckUser());
+  }
+  // Every member needs the reply, because the session remembers it.
+  return sessions_->RunOnce(
+      batch, command.identity, committed.entry->index, SessionOwnerOf(user, *pending_.users), [&] {
+        return Execute(batch, command, {.entry = committed.entry, .wants_reply = true},
+                       lease_changes);
+      });
+}
+
 Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Committed& committed,
                               std::vector<LeaseChange>& lease_changes) {
   using enum CommandTraits::Part;
@@ -440,6 +489,10 @@ Reply KvStateMachine::Execute(Batch& batch, const CommandView& command, const Co
       return DoLeaseCommand(batch, command, committed.entry->position(), pending_.cluster_version,
                             LeaseOwnerOf(command, *pending_.users, pending_.cluster_version),
                             lease_changes);
+    case kSessions:
+      if (command.min_version < kSessionVersion) return UnknownKindError(command.kind);
+      return sessions_->Open(batch, command, committed.entry->index,
+                             SessionOwnerOf(command.user.value_or(""), *pending_.users));
     case kQuotas:
       if (command.min_version < kQuotaVersion) return UnknownKindError(command.kind);
       return DoQuotaCommand(batch, command, committed.entry->index);
@@ -493,6 +546,7 @@ Reply KvStateMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   }
   batch.AddCost(row.size());
   batch.SetMetadata(kUsersRow, std::move(row));
+  sessions_->DropOrphans(batch, *users);
   store_.PublishUsers(users);
   pending_.users = std::move(users);
   // Any response type will do, because all responses to these commands have only a header.
@@ -654,6 +708,7 @@ absl::Status KvStateMachine::InstallSnapshot(const Snapshot& snapshot) {
   RETURN_IF_ERROR(directory_.Switch(metadata.cluster_version));
   backend_.SwitchTo(next);
   pending_ = metadata;
+  sessions_.reset();
   const Revision revision = next->applied_state().revision;
   // Closing the old database deletes its files, so keep it open until KeepOlderIn has run.
   const std::shared_ptr<Mvcc> replaced = store_.Replace(std::move(next), std::move(metadata));

@@ -26,6 +26,7 @@
 #include "server/kv/kv_state_machine_options.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/lease_commands.h"
+#include "server/kv/sessions.h"
 #include "server/kv/state_directory.h"
 #include "server/kv/state_metadata.h"
 #include "server/raft/members.h"
@@ -108,6 +109,9 @@ class KvStateMachine final : public StateMachine {
                    std::vector<LeaseChange>& lease_changes);
   Reply Execute(Batch& batch, const CommandView& command, const Committed& committed,
                 std::vector<LeaseChange>& lease_changes);
+  // Like Execute, for a command with an identity.
+  Reply ExecuteOnce(Batch& batch, const CommandView& command, const Committed& committed,
+                    std::vector<LeaseChange>& lease_changes);
   absl::Status Authorize(const Batch& batch, const CommandView& command) const;
   Reply ExecuteUsers(Batch& batch, const CommandView& command);
   Reply ExecuteTokens(Batch& batch, const CommandView& command);
@@ -122,6 +126,8 @@ class KvStateMachine final : public StateMachine {
   StateDirectory directory_;
   Index check_index_ = 0;  // The index of the last STATE_CHECK.
   StateMetadata pending_;  // The store's metadata plus the changes of the current batch.
+  // Includes the changes of the current batch. If it is null, Apply loads it from the store.
+  std::unique_ptr<SessionTable> sessions_;
 
   KvStore store_;
   KvBackend backend_;  // Refers to options_ and store_, so it comes last.

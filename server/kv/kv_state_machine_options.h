@@ -13,6 +13,7 @@
 #include "base/keyed_hash.h"
 #include "server/kv/cluster_version.h"
 #include "server/kv/lease_commands.h"
+#include "server/kv/sessions.h"
 #include "server/kv/state_corruption.h"
 #include "server/kv/state_directory.h"
 #include "storage/mvcc/read_ahead.h"
@@ -45,8 +46,9 @@ struct KvStateMachineOptions {
   std::function<void(std::vector<LeaseChange>)> on_leases;
   // Collects reports of corruption. If null, corruption that blocks an entry is fatal.
   std::shared_ptr<StateCorruption> corruption = nullptr;
-  std::string corrupt_dir = {};  // Where InstallSnapshot moves a corrupt state's files.
-  bool read_only = false;        // Opens the state for reads only, without modifying any file.
+  std::string corrupt_dir = {};       // Where InstallSnapshot moves a corrupt state's files.
+  bool read_only = false;             // Opens the state for reads only, without modifying any file.
+  SessionLimits session_limits = {};  // Only tests may change them.
 };
 
 }  // namespace kv

@@ -197,6 +197,8 @@ absl::Status Permissions::Check(const CommandView& command) const {
       return check(BodyOf<etcdserverpb::DeleteRangeRequest>(command));
     case kvd::internal::TXN:
       return check(BodyOf<etcdserverpb::TxnRequest>(command));
+    case kvd::internal::SESSION_OPEN:
+      return MayWriteAnyKey() ? absl::OkStatus() : PermissionDeniedError();
     case kvd::internal::LEASE_GRANT:
       return absl::OkStatus();
     case kvd::internal::LEASE_REVOKE: {

@@ -126,8 +126,11 @@ absl::Status HideQuotaUsage(const Permissions& permissions, absl::Status error) 
   const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
   const std::optional<std::string> flag = kQuotaUsageTag.SubjectOf(error);
   if (!prefix || !flag || MaySeeQuotaUsage(permissions, *prefix)) return error;
-  return WithReason(ErrorDetails::REASON_QUOTA_EXCEEDED,
-                    QuotaError(*prefix, "the request does not fit", "delete keys", *flag));
+  ErrorDetails details = DetailsOf(error);
+  details.set_reason(ErrorDetails::REASON_QUOTA_EXCEEDED);
+  details.clear_limit();
+  return WithDetails(QuotaError(*prefix, "the request does not fit", "delete keys", *flag),
+                     details);
 }
 
 bool MaySeeQuotaUsage(const Permissions& permissions, const std::string& prefix) {

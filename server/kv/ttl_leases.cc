@@ -4,6 +4,7 @@
 #include <bit>
 #include <optional>
 
+#include "base/bytes.h"
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
@@ -118,6 +119,18 @@ absl::Status ResolveTtls(Batch& batch, Index index, uint32_t cluster_version,
       }
       if (ttl > 0) put.set_lease(EnsureOpenTtlLease(batch, index, ttl, changes));
     }
+  }
+  return absl::OkStatus();
+}
+
+absl::Status ResolveTtlList(Batch& batch, Index index, std::string_view ttls,
+                            etcdserverpb::TxnRequest& request, std::vector<LeaseChange>& changes) {
+  ByteReader list(ttls);
+  for (etcdserverpb::RequestOp& op : *request.mutable_success()) {
+    const int64_t ttl = list.U32();
+    if (!list.ok() || ttl > kKeyTtlMax) return MalformedCommandError("list of TTLs");
+    if (ttl == 0 || !op.has_request_put()) continue;
+    op.mutable_request_put()->set_lease(EnsureOpenTtlLease(batch, index, ttl, changes));
   }
   return absl::OkStatus();
 }

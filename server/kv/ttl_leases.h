@@ -76,5 +76,8 @@ bool HasTtlPuts(const CommandView& command);
 // leases stay even if the transaction then fails, and later puts use them.
 absl::Status ResolveTtls(Batch& batch, Index index, uint32_t cluster_version,
                          etcdserverpb::TxnRequest& request, std::vector<LeaseChange>& changes);
+// Like ResolveTtls, for a command that lists its TTLs in Command.ttls.
+absl::Status ResolveTtlList(Batch& batch, Index index, std::string_view ttls,
+                            etcdserverpb::TxnRequest& request, std::vector<LeaseChange>& changes);
 
 }  // namespace kv

@@ -389,7 +389,8 @@ KvStateMachineOptions DataDirectory::MachineOptions() {
       .open_database = storage_.open_database,
       .on_leases = on_leases_,
       .corruption = state_corruption_,
-      .corrupt_dir = Path(kCorruptFiles)};
+      .corrupt_dir = Path(kCorruptFiles),
+      .session_limits = storage_.session_limits};
 }
 
 // Corruption.

@@ -11,6 +11,7 @@
 #include <string_view>
 #include <vector>
 
+#include "server/kv/sessions.h"
 #include "server/member/cluster/force.h"
 #include "server/member/cluster/lone_voter.h"
 #include "server/member/context.h"
@@ -42,6 +43,7 @@ struct StorageOptions {
   size_t block_cache_bytes = size_t{40} << 20;
   size_t record_cache_bytes = size_t{52} << 20;
   size_t command_fields_max = SIZE_MAX;  // The most protobuf fields in a forwarded command.
+  SessionLimits session_limits = {};     // Only tests may change them.
 
   OpenDatabase open_database;  // If empty, the node opens RocksDB with its Env.
   std::function<std::optional<DiskSpace>()> measure_disk;  // If empty, the disk has no limit.

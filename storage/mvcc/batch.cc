@@ -347,6 +347,11 @@ Quotas& Batch::ChangeQuotas() {
   return *quotas_;
 }
 
+void Batch::SetSession(uint64_t id, std::optional<std::string> row) {
+  cost_ += kRowsBytes;
+  sessions_.insert_or_assign(id, std::move(row));
+}
+
 void Batch::SetMetadata(std::string_view name, std::string value) {
   metadata_.insert_or_assign(std::string(name), std::move(value));
 }
@@ -445,6 +450,9 @@ Batch::Rows Batch::EncodeRows() const {
     if (after != 0) rows.Put(AttachedKey(after, key), {});
   }
   WriteLeases(leases_, writes);
+  for (const auto& [id, session] : sessions_) {
+    session ? writes.Put(SessionKey(id), *session) : writes.Delete(SessionKey(id));
+  }
   EncodeChanges(rows);
   for (const auto& [name, value] : metadata_) writes.Put(MetadataKey(name), value);
   return rows;

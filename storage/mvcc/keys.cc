@@ -16,6 +16,7 @@ constexpr char kValueTable = 'w';
 constexpr char kMetadataTable = 'm';
 constexpr char kBucketTable = 'n';
 constexpr char kLeaseTable = 'l';
+constexpr char kSessionTable = 's';
 constexpr char kAttachedTable = 'a';
 constexpr size_t kChangeKeyBytes = 13;  // The size of a key in the history and value tables.
 
@@ -120,6 +121,12 @@ std::string HistoryKey(Revision revision, uint32_t sub) {
 std::string MetadataKey(std::string_view name) { return RowKey(kMetadataTable, name); }
 std::string BucketKey(std::string_view first) { return RowKey(kBucketTable, first); }
 
+std::string SessionKey(uint64_t session) {
+  std::string out = RowKey(kSessionTable, {}, 8);
+  AppendBigEndian(out, session, 8);
+  return out;
+}
+
 std::string LeaseKey(int64_t lease) {
   std::string out = RowKey(kLeaseTable, {}, 8);
   AppendBigEndian(out, static_cast<uint64_t>(lease), 8);
@@ -152,6 +159,7 @@ std::string BucketUpper() { return AfterTable(kBucketTable); }
 
 std::string LeaseLower() { return std::string(1, kLeaseTable); }
 std::string LeaseUpper() { return AfterTable(kLeaseTable); }
+std::string SessionUpper() { return AfterTable(kSessionTable); }
 std::string AttachedUpper(int64_t lease) {
   // Ids sort as unsigned numbers, so -1 is the last id, and its bound is the end of the table.
   return lease == -1 ? AfterTable(kAttachedTable)

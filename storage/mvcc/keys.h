@@ -7,6 +7,7 @@
 //     w <rev> <sub>      the value that a change wrote, if it is large; see key_record.h
 //     l <lease>          a lease
 //     a <lease> <key>    a live key that is attached to a lease
+//     s <session>        a client session; see server/kv/sessions.h
 //     m <name>           metadata: applied position, members, compaction, format
 //     n <key>            number of live keys in the bucket that begins here; see counts.h
 //
@@ -53,6 +54,7 @@ std::string ValueKey(Revision revision, uint32_t sub);
 std::string MetadataKey(std::string_view name);
 std::string BucketKey(std::string_view first);
 std::string LeaseKey(int64_t lease);
+std::string SessionKey(uint64_t session);
 std::string AttachedKey(int64_t lease, std::string_view key);
 
 // Bounds of tables and of ranges within them. Lower bounds are included, upper bounds excluded.
@@ -68,6 +70,7 @@ std::string BucketLower();
 std::string BucketUpper();
 std::string LeaseLower();
 std::string LeaseUpper();
+std::string SessionUpper();
 std::string AttachedUpper(int64_t lease);
 
 // Numbers in keys are big-endian, so that they sort by their value. `bytes` is at most 8.

@@ -141,6 +141,11 @@ absl::Status Mvcc::ConvertForNewCluster(Database& database, const NewCluster& cl
     RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
     writes.Clear();
   }
+  // A session's ID is an index in the old log too, and its client may have seen writes that are
+  // lost.
+  const auto sessions = data->Scan(SessionKey(0), SessionUpper());
+  for (; sessions->Valid(); sessions->Next()) writes.Delete(sessions->key());
+  RETURN_IF_ERROR(sessions->status());
   if (!writes.empty()) RETURN_IF_ERROR(database.Write(writes, Sync::kNo));
   return database.Flush();
 }

@@ -212,6 +212,11 @@ class View {
 
   // Returns all leases in the snapshot.
   absl::StatusOr<std::map<int64_t, Lease>> Leases() const;
+  // These read the rows of Batch::SetSession from the snapshot. VisitSessions stops at the first
+  // error.
+  absl::StatusOr<std::optional<std::string>> GetSession(uint64_t id) const;
+  absl::Status VisitSessions(
+      const std::function<absl::Status(uint64_t id, std::string_view row)>& visit) const;
   // Returns a metadata row (Batch::SetMetadata) from the snapshot.
   absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
 
@@ -230,10 +235,10 @@ class View {
   // Like HashKeys, but includes all versions between the compacted revision and the view's. All
   // members get the same result, no matter how far their background compaction has progressed.
   absl::StatusOr<uint32_t> Hash() const;
-  // Like Hash, but includes the leases, users and roles. The view must be at the newest revision.
-  // Backups store this hash, so its definition must not change.
+  // Like Hash, but includes the leases, sessions, users and roles. The view must be at the newest
+  // revision. Backups store this hash, so its definition must not change.
   absl::StatusOr<uint32_t> HashState() const;
-  // Extends `hash` with the leases, users and roles.
+  // Extends `hash` with the leases, sessions, users and roles.
   absl::StatusOr<uint32_t> HashLeasesAndUsers(uint32_t hash) const;
   // Extends `hash` with the table that lists each lease's attached keys.
   absl::StatusOr<uint32_t> HashAttached(uint32_t hash) const;
@@ -342,6 +347,9 @@ class Batch {
   const Quotas* quotas() const { return quotas_.get(); }
   Quotas& ChangeQuotas();
 
+  // Writes the row of a client session, or deletes it if `row` is nullopt.
+  void SetSession(uint64_t id, std::optional<std::string> row);
+
   void SetCompacted(Revision revision) { state_.compacted = revision; }
   void SetTime(int64_t time_ms) { state_.time_ms = time_ms; }
   void SetMetadata(std::string_view name, std::string value);
@@ -402,6 +410,7 @@ class Batch {
   bool changes_quotas_ = false;
   std::map<std::string, std::string, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
+  std::map<uint64_t, std::optional<std::string>> sessions_;
   size_t lease_count_ = 0;
   std::map<std::string, int64_t> lease_owners_;  // Deltas for Mvcc::lease_owners_.
   // Keys that this batch attached to a lease. Later commands may have detached them again.
@@ -431,9 +440,10 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   static absl::Status Create(Database& database, Position applied,
                              const std::map<std::string, std::string, std::less<>>& metadata);
   // Turns one cluster's state into the initial state of a new cluster whose log begins at
-  // `applied`. Keys and leases are kept, `metadata` overwrites the rows with the same names, and
-  // the revision increases by `bump`. `mark_compacted` compacts all older revisions. The result is
-  // durable on return, but an error or a crash leaves the database unusable.
+  // `applied`. Keys and leases are kept, sessions are deleted, `metadata` overwrites the rows with
+  // the same names, and the revision increases by `bump`. `mark_compacted` compacts all older
+  // revisions. The result is durable on return, but an error or a crash leaves the database
+  // unusable.
   struct NewCluster {
     Position applied;
     uint64_t bump = 0;

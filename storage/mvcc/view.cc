@@ -199,6 +199,21 @@ absl::StatusOr<KeyRecordPtr> View::Get(std::string_view key) const {
   return record;
 }
 
+absl::StatusOr<std::optional<std::string>> View::GetSession(uint64_t id) const {
+  return data_->Get(SessionKey(id));
+}
+
+absl::Status View::VisitSessions(
+    const std::function<absl::Status(uint64_t id, std::string_view row)>& visit) const {
+  const std::string first = SessionKey(0);
+  const auto rows = data_->Scan(first, SessionUpper());
+  for (; rows->Valid(); rows->Next()) {
+    if (rows->key().size() != first.size()) return MalformedRowError("session");
+    RETURN_IF_ERROR(visit(ReadBigEndian(rows->key().substr(1)), rows->value()));
+  }
+  return rows->status();
+}
+
 absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view name) const {
   return data_->Get(MetadataKey(name));
 }
@@ -534,6 +549,10 @@ absl::StatusOr<uint32_t> View::HashLeasesAndUsers(uint32_t hash) const {
     hash = Crc32c(leases->value(), Crc32c(leases->key(), hash));
   }
   RETURN_IF_ERROR(leases->status());
+  RETURN_IF_ERROR(VisitSessions([&hash](uint64_t id, std::string_view row) {
+    hash = Crc32c(row, Crc32c(SessionKey(id), hash));
+    return absl::OkStatus();
+  }));
   ASSIGN_OR_RETURN(const std::optional<std::string> users, GetMetadata(kUsersRow));
   return Crc32c(users.value_or(""), hash);
 }

@@ -46,10 +46,11 @@ const Command& Root() {
         for (const Command& command : table) made.children.emplace_back(command).group = group;
       }
     };
-    add("Keys and values", {KvCommands(),
-                            {TxnCommand(), WatchCommand(), FindCommand(), HistoryCommand()},
-                            {RevertCommand(), ImportCommand(), ExportCommand()},
-                            BrowseCommands()});
+    add("Keys and values",
+        {KvCommands(),
+         {IncrementCommand(), TxnCommand(), WatchCommand(), FindCommand(), HistoryCommand()},
+         {RevertCommand(), ImportCommand(), ExportCommand()},
+         BrowseCommands()});
     add("Leases", {{LeaseCommand()}});
     add("Concurrency", {LockCommands()});
     add("Cluster", {{StatusCommand(), EventsCommand(), TopCommand(), DebugCommand()},

@@ -132,7 +132,7 @@ Command EndpointCommand() {
           {.name = "health",
            .summary = "Check the health of each endpoint",
            .text = "An endpoint is healthy if it can serve a linearizable read, which requires a\n"
-                   "quorum, and no alarm is active. The exit code is 1 if any endpoint is "
+                   "quorum, and no alarm is active. The exit code is not 0 if any endpoint is\n"
                    "unhealthy.\n\n"
                    "Examples:\n"
                    "  kvctl endpoint health --cluster\n"

@@ -10,6 +10,7 @@ namespace kv::kvctl {
 std::vector<Command> KvCommands();         // put get del ttl compaction
 Command PutCommand();                      // put
 Command DeleteCommand();                   // del
+Command IncrementCommand();                // incr
 Command TxnCommand();                      // txn
 Command WatchCommand();                    // watch
 Command FindCommand();                     // find

@@ -207,15 +207,25 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   if (view.quotas() == nullptr) return admitted;
   const Quotas& quotas = *view.quotas();
   const Writes all = WritesOf(request);
-  const QuotaDemands demands = DemandsOf(quotas, all);
+  QuotaDemands demands = DemandsOf(quotas, all);
   const bool only_deletes = dry_run.writes.puts.empty() && QuotasNeedDryRun(quotas, all, demands);
   // A transaction that puts nothing is not rate-limited, so a client could fill the log with ones
   // that fail. If the dry run failed, return its error instead of proposing the command.
-  if (only_deletes) RETURN_IF_ERROR(dry_run.refusal);
+  if (only_deletes && !has_identity) RETURN_IF_ERROR(dry_run.refusal);
   RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), dry_run.writes));
-  admitted.changes_nothing = only_deletes && dry_run.deletion_bytes == 0;
-  admitted.rate_charges =
-      RateChargesOf(assumed, quotas, demands, only_deletes ? OverRate::kMark : OverRate::kRefuse);
+  const bool is_no_op = only_deletes && dry_run.deletion_bytes == 0;
+  if (is_no_op && has_identity) {
+    // This no-op has to go into the log, so it counts against the rate limits like a put.
+    for (const KeyRange& range : all.deletions) {
+      const std::optional<size_t> quota = quotas.FindOverlap(range);
+      if (quota && std::ranges::count(demands, *quota, &QuotaDemand::quota) == 0) {
+        demands.push_back({.quota = *quota, .puts = 1});
+      }
+    }
+  }
+  admitted.changes_nothing = is_no_op && !has_identity;
+  admitted.rate_charges = RateChargesOf(
+      assumed, quotas, demands, only_deletes && !is_no_op ? OverRate::kMark : OverRate::kRefuse);
   return admitted;
 }
 

@@ -49,6 +49,8 @@ struct WriteAdmission {
   uint64_t request_bytes_max = 0;
   uint64_t reply_bytes_max = 0;
   uint64_t deletion_bytes_max = 0;
+  // Only the log can give such a write its result, so AdmittedWrite::changes_nothing is never set.
+  bool has_identity = false;
 };
 
 // Returns the smallest amount of spare memory that any member reports, or RESOURCE_EXHAUSTED if

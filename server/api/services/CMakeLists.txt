@@ -3,7 +3,7 @@ kv_module(api_services
   SRCS services.cc common/context.cc common/in_process_client.cc common/validate.cc common/waiting_calls.cc
        kv/kv_service.cc native/native_kv_service.cc lease/lease_service.cc lock/election_service.cc
        lock/key_watch.cc lock/lock_queue.cc lock/lock_service.cc middleware/audit_log.cc middleware/authenticator.cc
-       middleware/client_errors.cc
+       middleware/client_errors.cc native/native_context.cc native/native_leases.cc native/native_writes.cc
        middleware/new_voter.cc middleware/operations.cc middleware/request_tracer.cc middleware/rpc_service.cc
        watch/watch_service.cc
   COLD_SRCS service_set.cc waiting_port.cc auth/auth_service.cc auth/user_reconciler.cc cluster/admin_service.cc

@@ -107,9 +107,9 @@ class ServiceSet {
   Eraser eraser_{{common_, *parts_.backend, parts_.journal_keeps}};
   ClusterService cluster_{common_};
   WatchService watch_{{common_, activity_, waiting_, hub_, authenticator_, audit_}};
-  NativeKvService native_kv_{{common_, kv_, lease_, watch_, auth_}};
   InProcessClient inner_{&kv_, &lease_};
   const LockParts lock_parts_{common_, waiting_, inner_, hub_};
+  NativeKvService native_kv_{{common_, kv_, lease_, watch_, auth_, lock_parts_}};
   LockService lock_{lock_parts_};
   ElectionService election_{lock_parts_};
   HealthService health_;

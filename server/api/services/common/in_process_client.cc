@@ -12,6 +12,7 @@
 namespace kv::api {
 namespace {
 
+constexpr StatusTag kOriginalCodeTag{"kvd/original-code"};
 constexpr int64_t kDefaultLeaseTtlSeconds = 60;  // For the leases that EnsureLease grants.
 
 template <typename Response>
@@ -78,10 +79,16 @@ Task<int64_t> InProcessClient::EnsureLease(const Call& call, int64_t lease) {
 }
 
 absl::Status AsUnknown(const absl::Status& status) {
-  const absl::Status unknown = absl::UnknownError(std::string(TextForClients(status)));
+  const absl::Status unknown = kOriginalCodeTag.AddTo(
+      absl::UnknownError(std::string(TextForClients(status))), std::to_string(status.raw_code()));
   // Drop the tags of a disk error, or the transport would log it and replace its text again.
   return IsDiskError(status) ? WithReason(ErrorDetails::REASON_DISK_ERROR, unknown)
                              : WithTagsOf(status, unknown);
+}
+
+absl::Status WithOriginalCode(const absl::Status& error) {
+  const std::optional<int> code = ParseNumber<int>(kOriginalCodeTag.SubjectOf(error).value_or(""));
+  return code ? WithTagsOf(error, {static_cast<absl::StatusCode>(*code), error.message()}) : error;
 }
 
 std::string PrefixOf(const std::string& name) { return name + '/'; }

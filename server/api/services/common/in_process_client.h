@@ -35,6 +35,8 @@ class InProcessClient {
 
 // Returns an error with the code Unknown and the text that a client would get for `status`.
 absl::Status AsUnknown(const absl::Status& status);
+// Gives an error from AsUnknown its code back.
+absl::Status WithOriginalCode(const absl::Status& error);
 
 // Returns "NAME/", the prefix of the keys of a lock or an election.
 std::string PrefixOf(const std::string& name);

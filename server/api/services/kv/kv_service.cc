@@ -228,25 +228,30 @@ Task<uint64_t> AskForSpareMemory(ClusterMonitor& monitor, uint64_t bytes) {
 
 template <typename Request>
 WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& call,
-                                    const Request& request) {
+                                    const Request& request, const WriteMode& mode) {
   return {.store = parts.store,
           .request = request,
           .request_bytes_max = parts.options.request_bytes_max,
           .reply_bytes_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max),
-          .deletion_bytes_max = parts.options.deletion_bytes_max};
+          .deletion_bytes_max = parts.options.deletion_bytes_max,
+          .has_identity = mode.has_identity};
 }
 
 template <typename Request>
-std::string EncodeWrite(Received<Request> request, const AdmittedWrite& admitted, bool ttl_puts) {
+std::string EncodeWrite(Received<Request> request, const AdmittedWrite& admitted,
+                        const WriteMode& mode) {
   auto kind = kvd::internal::DELETE_RANGE;
   if constexpr (std::is_same_v<Request, PutRequest>) kind = kvd::internal::PUT;
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
   std::string command = EncodeCommand(kind, std::move(request.bytes));
   command += admitted.rate_charges;
   // Members assume that a command whose version supports TTLs also has work limits, so always add
-  // them to one. Both suffixes set min_version and the last value wins, so the TTL suffix is last.
-  if (admitted.limits || ttl_puts) command += EncodeLimits(admitted.limits.value_or(WorkLimits()));
-  if (ttl_puts) command += EncodeTtlPuts();
+  // them to one. Each suffix sets min_version and the last value wins, so the newest comes last.
+  const bool needs_limits = kind != kvd::internal::PUT && (mode.ttl_puts || !mode.fields.empty());
+  if (admitted.limits || needs_limits)
+    command += EncodeLimits(admitted.limits.value_or(WorkLimits()));
+  if (mode.ttl_puts) command += EncodeTtlPuts();
+  command += mode.fields;
   return command;
 }
 
@@ -254,15 +259,16 @@ std::string EncodeWrite(Received<Request> request, const AdmittedWrite& admitted
 // if the write would change nothing.
 template <typename Response, typename Request>
 absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
-    const KvService::Parts& parts, const Call& call, const Request& request,
+    const KvService::Parts& parts, const Call& call, const Request& request, const WriteMode& mode,
     const ShouldContinue& should_continue) {
   const View view = parts.store.Latest().WithCachedScans().WithCancel(should_continue);
   const Permissions permissions = parts.context.PermissionsOf(call.principal);
   RETURN_IF_ERROR(permissions.Check(request));
   // A large deletion needs root, and also a monitor that can check the members' free memory.
   const bool is_root = parts.monitor != nullptr && permissions.unlimited();
-  ASSIGN_OR_RETURN(AdmittedWrite admitted,
-                   AdmissionOf(parts, call, request).AdmitByDryRun(view, is_root, parts.runtime));
+  ASSIGN_OR_RETURN(
+      AdmittedWrite admitted,
+      AdmissionOf(parts, call, request, mode).AdmitByDryRun(view, is_root, parts.runtime));
   if (!admitted.changes_nothing) return admitted;
   if constexpr (std::is_same_v<Request, TxnRequest>) {
     return ReadTxn(parts, view, request, call.response_bytes_max, should_continue);
@@ -274,13 +280,13 @@ absl::StatusOr<std::variant<AdmittedWrite, Encoded<Response>>> DryRun(
 
 template <typename Response, typename Request>
 Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttle& throttle,
-                                          Call call, Received<Request> request, bool ttl_puts) {
+                                          Call call, Received<Request> request, WriteMode mode) {
   const absl::Duration began = parts.runtime.Uptime();
   CO_RETURN_IF_ERROR(co_await parts.context.ReadIndex(call));
   ReadScheduler::Request read_request = ReadScheduler::Long(call);
   if (IsPointRead(request.message)) read_request.kind = ReadScheduler::Kind::kPoint;
   auto read = [&](const ShouldContinue& should_continue) {
-    return DryRun<Response>(parts, call, request.message, should_continue);
+    return DryRun<Response>(parts, call, request.message, mode, should_continue);
   };
   CO_ASSIGN_OR_RETURN(auto dry_run, co_await RunRead(parts.reads, read_request, std::move(read)));
   if (auto* response = std::get_if<Encoded<Response>>(&dry_run)) co_return std::move(*response);
@@ -294,7 +300,7 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
   call.timeout -= parts.runtime.Uptime() - began;
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
-    std::string command = EncodeWrite(std::move(request), admitted, ttl_puts);
+    std::string command = EncodeWrite(std::move(request), admitted, mode);
     parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
                                    std::move(done));
   });
@@ -302,7 +308,7 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
 
 template <typename Request, typename Response>
 void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                  Received<Request> request, Done<Encoded<Response>> done, bool ttl_puts = false) {
+                  Received<Request> request, WriteMode mode, Done<Encoded<Response>> done) {
   const std::shared_ptr<const Quotas> quotas = parts.store.quotas();
   if (quotas != nullptr) {
     done = [&parts, principal = call.principal,
@@ -314,12 +320,12 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
   }
   // Propose the write at once if it can be admitted without a dry run.
   if (const auto admitted =
-          AdmissionOf(parts, call, request.message).AdmitFast(quotas.get(), throttle)) {
-    std::string command = EncodeWrite(std::move(request), *admitted, ttl_puts);
+          AdmissionOf(parts, call, request.message, mode).AdmitFast(quotas.get(), throttle)) {
+    std::string command = EncodeWrite(std::move(request), *admitted, mode);
     return parts.context.ProposeThrottled(throttle, call, admitted->cost, std::move(command),
                                           std::move(done));
   }
-  DryRunThenPropose<Response>(parts, throttle, call, std::move(request), ttl_puts)
+  DryRunThenPropose<Response>(parts, throttle, call, std::move(request), std::move(mode))
       .Start(std::move(done));
 }
 
@@ -385,9 +391,8 @@ void KvService::ReadKey(const Call& call, RangeRequest request, Done<RangeRespon
 }
 
 template <typename Request, typename Response>
-void KvService::RejectOrRetry(void (KvService::*method)(const Call&, Received<Request>,
-                                                        Done<Response>),
-                              const Call& call, Received<Request> request, Done<Response> done) {
+void KvService::RejectOrRetry(const Call& call, Received<Request> request, WriteMode mode,
+                              Done<Response> done) {
   parts_.context.CatchUp(
       [=, this, request = std::move(request), done = std::move(done)](const absl::Status&) mutable {
         // Move from the raft loop to the pool, because checking a large request is slow.
@@ -395,16 +400,21 @@ void KvService::RejectOrRetry(void (KvService::*method)(const Call&, Received<Re
                                                     done = std::move(done)]() mutable {
           absl::Status status = parts_.context.PermissionsOf(call.principal).Check(request.message);
           if (!status.ok()) return std::move(done)(std::move(status));
-          (this->*method)(call, std::move(request), std::move(done));
+          Write(call, std::move(request), mode, std::move(done));
         });
       });
 }
 
 void KvService::Put(const Call& call, Received<PutRequest> request,
                     Done<Encoded<PutResponse>> done) {
+  Write(call, std::move(request), {}, std::move(done));
+}
+
+void KvService::Write(const Call& call, Received<PutRequest> request, WriteMode mode,
+                      Done<Encoded<PutResponse>> done) {
   absl::Status status = CheckPut(request.message);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RejectOrRetry(&KvService::Put, call, std::move(request), std::move(done));
+    return RejectOrRetry(call, std::move(request), std::move(mode), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   status.Update(CheckKeyBytes(request.message, parts_.options.key_bytes_max));
@@ -413,37 +423,36 @@ void KvService::Put(const Call& call, Received<PutRequest> request,
   }
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountPut(request.message.key().size() + request.message.value().size());
-  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(mode), std::move(done));
 }
 
 void KvService::DeleteRange(const Call& call, Received<DeleteRangeRequest> request,
                             Done<Encoded<DeleteRangeResponse>> done) {
+  Write(call, std::move(request), {}, std::move(done));
+}
+
+void KvService::Write(const Call& call, Received<DeleteRangeRequest> request, WriteMode mode,
+                      Done<Encoded<DeleteRangeResponse>> done) {
   absl::Status status = CheckDeleteRange(request.message);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RejectOrRetry(&KvService::DeleteRange, call, std::move(request), std::move(done));
+    return RejectOrRetry(call, std::move(request), std::move(mode), std::move(done));
   }
   status.Update(CheckEntryBytes(request.bytes.size(), parts_.options.request_bytes_max));
   if (!status.ok()) return std::move(done)(std::move(status));
   parts_.metrics.CountDelete();
-  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done));
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(mode), std::move(done));
 }
 
 void KvService::Txn(const Call& call, Received<TxnRequest> request,
                     Done<Encoded<TxnResponse>> done) {
-  HandleTxn(call, std::move(request), /*ttl_puts=*/false, std::move(done));
+  Write(call, std::move(request), {}, std::move(done));
 }
 
-void KvService::TxnWithTtls(const Call& call, Received<TxnRequest> request,
-                            Done<Encoded<TxnResponse>> done) {
-  HandleTxn(call, std::move(request), /*ttl_puts=*/true, std::move(done));
-}
-
-void KvService::HandleTxn(const Call& call, Received<TxnRequest> request, bool ttl_puts,
-                          Done<Encoded<TxnResponse>> done) {
+void KvService::Write(const Call& call, Received<TxnRequest> request, WriteMode mode,
+                      Done<Encoded<TxnResponse>> done) {
   absl::Status status = CheckTxn(request.message, parts_.options.txn_ops_max);
   if (status.ok() && !parts_.context.PermissionsOf(call.principal).Check(request.message).ok()) {
-    return RejectOrRetry(ttl_puts ? &KvService::TxnWithTtls : &KvService::Txn, call,
-                         std::move(request), std::move(done));
+    return RejectOrRetry(call, std::move(request), std::move(mode), std::move(done));
   }
   const bool only_reads = IsReadOnlyTxn(request.message);
   if (!only_reads) {
@@ -468,7 +477,7 @@ void KvService::HandleTxn(const Call& call, Received<TxnRequest> request, bool t
     const bool serializable = IsSerializableTxn(request.message);
     return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
   }
-  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(done), ttl_puts);
+  ProposeWrite(parts_, throttle_, call, std::move(request), std::move(mode), std::move(done));
 }
 
 void KvService::Compact(const Call& call, Received<CompactionRequest> request,

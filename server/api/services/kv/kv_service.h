@@ -5,6 +5,7 @@
 // returned on the current thread, and all other reads go to the ReadScheduler.
 #pragma once
 
+#include <string>
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/limits/quota_reporter.h"
 #include "server/api/limits/read_scheduler.h"
@@ -15,6 +16,13 @@
 #include "server/api/services/common/waiting_calls.h"
 
 namespace kv::api {
+
+// How the command of a kvd.v1 write differs from that of etcd's API.
+struct WriteMode {
+  bool ttl_puts = false;  // The `lease` of each put is a TTL in seconds (0 for none).
+  bool has_identity = false;
+  std::string fields = {};  // Encoded fields of the Command that need cluster version 5.
+};
 
 class KvService {
  public:
@@ -41,9 +49,13 @@ class KvService {
                    Done<Encoded<etcdserverpb::DeleteRangeResponse>> done);
   void Txn(const Call& call, Received<etcdserverpb::TxnRequest> request,
            Done<Encoded<etcdserverpb::TxnResponse>> done);
-  // Like Txn, but the `lease` of each put is a TTL in seconds (0 for none).
-  void TxnWithTtls(const Call& call, Received<etcdserverpb::TxnRequest> request,
-                   Done<Encoded<etcdserverpb::TxnResponse>> done);
+  // Put, DeleteRange and Txn with a WriteMode.
+  void Write(const Call& call, Received<etcdserverpb::PutRequest> request, WriteMode mode,
+             Done<Encoded<etcdserverpb::PutResponse>> done);
+  void Write(const Call& call, Received<etcdserverpb::DeleteRangeRequest> request, WriteMode mode,
+             Done<Encoded<etcdserverpb::DeleteRangeResponse>> done);
+  void Write(const Call& call, Received<etcdserverpb::TxnRequest> request, WriteMode mode,
+             Done<Encoded<etcdserverpb::TxnResponse>> done);
   void Compact(const Call& call, Received<etcdserverpb::CompactionRequest> request,
                Done<Encoded<etcdserverpb::CompactionResponse>> done);
   void RangeStream(const Call& call, etcdserverpb::RangeRequest request,
@@ -54,13 +66,11 @@ class KvService {
                    Writer<Response>* writer, bool with_leases = false);
 
  private:
-  void HandleTxn(const Call& call, Received<etcdserverpb::TxnRequest> request, bool ttl_puts,
-                 Done<Encoded<etcdserverpb::TxnResponse>> done);
   // Handles a write that failed the permission check, possibly against stale state. Catches up with
-  // the leader and checks again, then either rejects the write or retries it through `method`.
+  // the leader and checks again, then either rejects the write or retries it.
   template <typename Request, typename Response>
-  void RejectOrRetry(void (KvService::*method)(const Call&, Received<Request>, Done<Response>),
-                     const Call& call, Received<Request> request, Done<Response> done);
+  void RejectOrRetry(const Call& call, Received<Request> request, WriteMode mode,
+                     Done<Response> done);
 
   const Parts parts_;
   Throttle throttle_;

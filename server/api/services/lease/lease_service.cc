@@ -376,6 +376,11 @@ absl::StatusOr<Encoded<etcdserverpb::LeaseLeasesResponse>> ListOwnLeases(
 
 Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     const Call& call, etcdserverpb::LeaseGrantRequest request) {
+  return GrantWith(call, std::move(request), {});
+}
+
+Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::GrantWith(
+    const Call& call, etcdserverpb::LeaseGrantRequest request, std::string fields) {
   CO_RETURN_IF_ERROR(CheckLeaseLimits(parts_, call.principal));
   if (!parts_.space.HasRoom(kLeaseCost)) {
     co_return co_await Await<absl::Status>([&](auto done) {
@@ -400,7 +405,7 @@ Task<Encoded<etcdserverpb::LeaseGrantResponse>> LeaseService::Grant(
     // Pick another ID if this one is reserved for the leases that implement key TTLs.
     if (IsTtlLease(request.id())) continue;
     auto response = co_await parts_.context.Propose<etcdserverpb::LeaseGrantResponse>(
-        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()));
+        call, EncodeCommand(kvd::internal::LEASE_GRANT, request.SerializeAsString()) + fields);
     // Retry if the random ID is in use, or is 0, which fails with kLeaseNotFound.
     const bool taken_or_zero = response.status() == ToStatus(Error::kLeaseExists) ||
                                response.status() == ToStatus(Error::kLeaseNotFound);
@@ -445,6 +450,28 @@ Task<Encoded<etcdserverpb::LeaseRevokeResponse>> LeaseService::Revoke(
         "revoking the lease failed after deleting some of its keys: {}; revoke the lease again",
         Message(response.status()));
   }
+}
+
+Task<int64_t> LeaseService::Renew(const Call& call, int64_t lease) {
+  const LeaseClient client{call.principal, RevisionEnforcedBy(*parts_.store.users())};
+  if (!parts_.context.PermissionsOf(call.principal).unlimited()) {
+    const auto check = [&](const ShouldContinue&) -> absl::StatusOr<bool> {
+      const Permissions permissions = parts_.store.PermissionsWithLeases(call.principal);
+      RETURN_IF_ERROR(permissions.CheckUser());
+      RETURN_IF_ERROR(permissions.CheckLease(Permissions::Access::kWrite, lease));
+      return true;
+    };
+    ReadScheduler::Request read_request = ReadScheduler::Long(call);
+    read_request.kind = ReadScheduler::Kind::kPoint;
+    CO_RETURN_IF_ERROR((co_await RunRead(parts_.reads, read_request, check)).status());
+  }
+  const LeaseResult renewed = co_await Await<LeaseResult>([&](auto done) {
+    parts_.leases.Renew({lease}, parts_.context.TimeoutFor(call), std::move(done), client);
+  });
+  CO_RETURN_IF_ERROR(ToStatus(renewed.error));
+  const int64_t ttl = renewed.seconds.front().value_or(0);
+  if (ttl <= 0) co_return ToStatus(Error::kLeaseNotFound);
+  co_return ttl;
 }
 
 void LeaseService::KeepAlive(const Call& call, Reader<etcdserverpb::LeaseKeepAliveRequest>* reader,

@@ -4,6 +4,7 @@
 // LeaseManager forwards renewals and TTL queries to it.
 #pragma once
 
+#include <string>
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/admin/activity_recorder.h"
 #include "server/api/limits/read_scheduler.h"
@@ -31,6 +32,12 @@ class LeaseService {
 
   Task<Encoded<etcdserverpb::LeaseGrantResponse>> Grant(const Call& call,
                                                         etcdserverpb::LeaseGrantRequest request);
+  // Like Grant, but appends these encoded fields to the command.
+  Task<Encoded<etcdserverpb::LeaseGrantResponse>> GrantWith(const Call& call,
+                                                            etcdserverpb::LeaseGrantRequest request,
+                                                            std::string fields);
+  // Renews one lease, and returns its TTL.
+  Task<int64_t> Renew(const Call& call, int64_t lease);
   // Proposes LEASE_REVOKE repeatedly until all keys of the lease are deleted.
   Task<Encoded<etcdserverpb::LeaseRevokeResponse>> Revoke(const Call& call,
                                                           etcdserverpb::LeaseRevokeRequest request);

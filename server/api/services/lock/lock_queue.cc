@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/mutex.h"
+#include "proto/error_details.h"
 #include "server/api/services/lock/key_watch.h"
 #include "server/kv/kv_store.h"
 #include "server/kv/ttl_leases.h"
@@ -23,6 +24,11 @@ namespace {
 
 // The memory used by a waiter, its coroutines and its watch, excluding copies of the name.
 constexpr size_t kWaiterBytes = 4 << 10;
+
+absl::Status LockHeldError() {
+  return WithReason(ErrorDetails::REASON_LOCK_HELD,
+                    absl::FailedPreconditionError("another client holds the lock"));
+}
 
 // Calls `done` at the first event, or when the watch is lost.
 struct FirstEvent final : KeyListener {
@@ -58,8 +64,18 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
       }
     }
     CO_ASSIGN_OR_RETURN(entry_.lease, co_await parts_.inner.EnsureLease(call_, request_.lease));
+    if (!request_.waits) {
+      // Look first, so that polling a lock that is held writes nothing.
+      CO_ASSIGN_OR_RETURN(const RangeResponse head,
+                          co_await parts_.inner.Range(call_, OldestUnder(prefix_)));
+      if (!head.kvs().empty() && head.kvs(0).lease() != entry_.lease) co_return LockHeldError();
+    }
     CO_ASSIGN_OR_RETURN(const bool first, co_await Enqueue());
     if (first) co_return entry_;
+    if (!request_.waits) {
+      DeleteKey();
+      co_return LockHeldError();
+    }
     if (!BeginWaiting()) {
       DeleteKey();
       co_return absl::CancelledError();
@@ -198,7 +214,9 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   Lease LeaseOf(int64_t id) const { return parts_.store.mvcc()->FindLease(id).value_or(Lease()); }
   bool is_lock() const { return request_.kind == QueueRequest::Kind::kLock; }
   absl::Status KeyLostError() const {
-    return absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader");
+    return WithReason(
+        ErrorDetails::REASON_LEASE_NOT_FOUND,
+        absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader"));
   }
   bool ended() {
     const MutexLock lock(mutex_);

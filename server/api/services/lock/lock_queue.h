@@ -27,6 +27,7 @@ struct QueueRequest {
   std::string name;
   int64_t lease = 0;  // If this is 0, a new lease is granted.
   std::string value;  // The value of the client's key in an election.
+  bool waits = true;  // If false, the call fails unless the client is first in the queue.
 };
 
 struct QueueEntry {

@@ -63,6 +63,12 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
     {"KV/Delete", Need::kPermissions},
     {"KV/DeletePrefix", Need::kPermissions},
     {"KV/Batch", Need::kPermissions},
+    {"KV/Increment", Need::kPermissions},
+    {"KV/OpenSession", Need::kUser},
+    {"KV/GrantLease", Need::kUser},
+    {"KV/RenewLease", Need::kUser},
+    {"KV/RevokeLease", Need::kUser},
+    {"KV/Lock", Need::kPermissions},
     {"KV/Scan", Need::kPermissions, {}, ServedBy::kMembers},
     {"KV/Watch", Need::kPermissions},
     {"KV/Authenticate", Need::kNothing, {}, ServedBy::kMembers},
@@ -151,6 +157,7 @@ inline constexpr auto kAccessRules = std::to_array<AccessRule>({
 // Unary methods that are expected to take long, because they wait for other clients or for members
 // that may be down, or read many keys. Like streams, they are never reported as slow.
 inline constexpr auto kUntimedMethods = std::to_array<std::string_view>({
+    "KV/Lock",
     "Lock/Lock",
     "Election/Campaign",
     "KV/Compact",
@@ -210,7 +217,7 @@ inline constexpr auto kReadOnlyMethods =
                                      "Health/Watch",
                                      "ServerReflection/ServerReflectionInfo"});
 inline constexpr auto kMethodsInSteps = std::to_array<std::string_view>(
-    {"Lease/LeaseKeepAlive", "Lock/Lock", "Election/Campaign", "Maintenance/MoveLeader",
+    {"Lease/LeaseKeepAlive", "KV/Lock", "Lock/Lock", "Election/Campaign", "Maintenance/MoveLeader",
      "Maintenance/Defragment", "Admin/Erase"});
 
 // A method with its row of kAccessRules, which is looked up at compile time.

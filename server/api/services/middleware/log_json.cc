@@ -72,7 +72,8 @@ std::string ResponseFields(const google::protobuf::Descriptor& type, std::string
       if (name == "revision") header.set_revision(number);
       if (name == "succeeded") succeeded = number != 0;
       if (name == "deleted") fields += fmt::format(R"(,"deleted":{})", number);
-      if (name == "ID") fields += fmt::format(R"(,"lease":"{:016x}")", number);
+      if (name == "ID" || name == "lease_id")
+        fields += fmt::format(R"(,"lease":"{:016x}")", number);
     } else if (name == "header") {
       if (!Wire::ReadMessage(&in, &header)) break;
     } else if (!Wire::SkipField(&in, tag)) {

@@ -51,7 +51,17 @@ Operation ToOperation(const kvd::v1::LeasesRequest&) { return OnPrefix(kRead, ""
 Operation ToOperation(const kvd::v1::LocksRequest&) { return OnPrefix(kRead, ""); }
 Operation ToOperation(const kvd::v1::SalvageRequest& r) { return {kRead, r.key(), r.range_end()}; }
 Operation ToOperation(const kvd::v1::GetRequest& r) { return {kRead, r.key()}; }
-Operation ToOperation(const kvd::v1::PutRequest& r) { return {kPut, r.key()}; }
+Operation ToOperation(const kvd::v1::PutRequest& r) {
+  return {.kind = kPut, .key = r.key(), .lease = r.lease_id()};
+}
+Operation ToOperation(const kvd::v1::IncrementRequest& r) { return {kPut, r.key()}; }
+Operation ToOperation(const kvd::v1::GrantLeaseRequest&) { return {.kind = kGrant}; }
+Operation ToOperation(const kvd::v1::RevokeLeaseRequest& r) {
+  return {.kind = kRevoke, .lease = r.lease_id()};
+}
+Operation ToOperation(const kvd::v1::LockRequest& r) {
+  return OnPrefix(kPut, r.name(), r.lease_id());
+}
 Operation ToOperation(const kvd::v1::DeleteRequest& r) { return {kDelete, r.key()}; }
 Operation ToOperation(const kvd::v1::PutWithTtlRequest& r) { return {kPut, r.key()}; }
 Operation ToOperation(const kvd::v1::GetTtlRequest& r) { return {kRead, r.key()}; }
@@ -82,7 +92,8 @@ void List(const kvd::v1::BatchGetRequest& batch, Operations& list) {
 void List(const kvd::v1::BatchRequest& batch, Operations& list) {
   for (const auto& condition : batch.conditions()) list.push_back({kCompare, condition.key()});
   for (const auto& write : batch.writes()) {
-    if (write.has_put()) list.push_back({kPut, write.put().key()});
+    if (write.has_put())
+      list.push_back({.kind = kPut, .key = write.put().key(), .lease = write.put().lease_id()});
     if (write.has_delete_()) list.push_back({kDelete, write.delete_().key()});
   }
 }
@@ -134,7 +145,9 @@ ListOperations OperationsOf(const google::protobuf::Descriptor* type) {
       kvd::v1::PutWithTtlRequest, kvd::v1::BatchGetRequest, kvd::v1::GetTtlRequest,
       kvd::v1::DeletePrefixRequest, kvd::v1::BatchRequest, kvd::v1::WatchRequest,
       kvd::v1::ScanRequest, kvd::v1::ChildrenRequest, kvd::v1::ValueRequest, kvd::v1::LeasesRequest,
-      kvd::v1::LocksRequest, kvd::v1::SalvageRequest, kvd::v1::SearchRequest>(type);
+      kvd::v1::LocksRequest, kvd::v1::SalvageRequest, kvd::v1::SearchRequest,
+      kvd::v1::IncrementRequest, kvd::v1::GrantLeaseRequest, kvd::v1::RevokeLeaseRequest,
+      kvd::v1::LockRequest>(type);
 }
 
 }  // namespace kv::api

@@ -28,10 +28,12 @@ absl::Status Reword(const absl::Status& error, const ErrorDetails& details) {
       return InvalidArgument("the response is larger than {} bytes; read fewer keys at a time",
                              details.limit());
     case ErrorDetails::REASON_KEY_NOT_FOUND:
-      if (!from_etcd) break;
+      if (absl::IsNotFound(error)) break;
       return NotFound(
           "keep_ttl needs an existing key, but the key has expired or does not exist; nothing was "
           "changed; set ttl_seconds to create it");
+    case ErrorDetails::REASON_LEASE_NOT_FOUND:
+      return NotFound("the lease has expired or was revoked");
     case ErrorDetails::REASON_CREDENTIALS_MISSING:
       return absl::UnauthenticatedError(
           "credentials are missing; call Authenticate, and send its token in the metadata "

@@ -3,27 +3,21 @@
 #include <algorithm>
 #include <functional>
 #include <memory>
-#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
-#include <vector>
 
-#include "base/log_limit.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "proto/error_details.h"
 #include "server/api/services/common/responses.h"
 #include "server/api/services/kv/page_stream.h"
 #include "server/api/services/native/native_errors.h"
-#include "server/kv/ttl_leases.h"
 
 namespace kv::api {
 namespace {
 
 namespace v1 = kvd::v1;
-using etcdserverpb::DeleteRangeRequest;
-using etcdserverpb::DeleteRangeResponse;
 using etcdserverpb::RangeRequest;
 using etcdserverpb::RangeResponse;
 using etcdserverpb::TxnRequest;
@@ -31,90 +25,6 @@ using etcdserverpb::TxnResponse;
 
 // The smallest key. As a range end, it means "up to the last key".
 constexpr std::string_view kZeroByte("\0", 1);
-
-// Adds the condition that `key` has this mod_revision. The failure branch reads the actual one for
-// the error message. That leaks nothing, because the comparison needs read permission too.
-void AddCondition(TxnRequest& txn, const std::string& key, Revision mod_revision) {
-  etcdserverpb::Compare& compare = *txn.add_compare();
-  compare.set_target(etcdserverpb::Compare::MOD);
-  compare.set_result(etcdserverpb::Compare::EQUAL);
-  compare.set_key(key);
-  compare.set_mod_revision(mod_revision);
-  RangeRequest& read = *txn.add_failure()->mutable_request_range();
-  read.set_key(key);
-  read.set_keys_only(true);
-}
-
-// Describes the first of the `conditions` that did not hold.
-absl::Status ConditionFailed(const std::vector<std::pair<std::string, Revision>>& conditions,
-                             const TxnResponse& response) {
-  for (int i = 0; i < response.responses_size(); ++i) {
-    const auto& [key, expected] = conditions[static_cast<size_t>(i)];
-    const auto& found = response.responses(i).response_range().kvs();
-    const Revision actual = found.empty() ? 0 : found.Get(0).mod_revision();
-    if (actual == expected) continue;
-    std::string why = fmt::format("has mod_revision {}, not {}", actual, expected);
-    if (expected == 0) why = fmt::format("already exists, with mod_revision {}", actual);
-    if (actual == 0) why = "does not exist";
-    ErrorDetails details;
-    details.set_reason(ErrorDetails::REASON_CONDITION_FAILED);
-    details.set_condition(i);
-    details.set_mod_revision(actual);
-    return WithDetails(FailedPrecondition("key {} {}; nothing was changed", QuoteForLog(key), why),
-                       details);
-  }
-  return absl::InternalError("a transaction failed although its conditions hold");
-}
-
-// Moves a PutWithTtlRequest or a BatchRequest::Put into `txn`. The TTL goes into the `lease` field,
-// where KvService::TxnWithTtls expects it.
-template <typename ExpiringPut>
-absl::Status AddExpiringPut(TxnRequest& txn, ExpiringPut& from) {
-  if (from.expiry_case() == ExpiringPut::kTtlSeconds &&
-      (from.ttl_seconds() < 1 || from.ttl_seconds() > kKeyTtlMax)) {
-    return InvalidArgument("ttl_seconds must be from 1 to {}", kKeyTtlMax);
-  }
-  etcdserverpb::PutRequest& put = *txn.add_success()->mutable_request_put();
-  put.set_key(std::move(*from.mutable_key()));
-  put.set_value(std::move(*from.mutable_value()));
-  put.set_lease(from.ttl_seconds());
-  put.set_ignore_lease(from.keep_ttl());
-  return absl::OkStatus();
-}
-
-absl::StatusOr<TxnRequest> BatchToTxn(v1::BatchRequest batch) {
-  if (batch.writes().empty()) return InvalidArgument("a batch needs at least one write");
-  TxnRequest txn;
-  for (const v1::BatchRequest::Condition& condition : batch.conditions()) {
-    AddCondition(txn, condition.key(), condition.mod_revision());
-  }
-  std::set<std::string> keys;
-  for (v1::BatchRequest::Write& write : *batch.mutable_writes()) {
-    if (!write.has_put() && !write.has_delete_()) {
-      return InvalidArgument("each write of a batch must be a put or a delete");
-    }
-    const std::string& key = write.has_put() ? write.put().key() : write.delete_().key();
-    if (!keys.insert(key).second) {
-      return InvalidArgument("the batch writes key {} more than once", QuoteForLog(key));
-    }
-    if (write.has_put()) {
-      RETURN_IF_ERROR(AddExpiringPut(txn, *write.mutable_put()));
-    } else {
-      txn.add_success()->mutable_request_delete_range()->set_key(key);
-    }
-  }
-  return txn;
-}
-
-// Returns a function that converts the result of a write to a response with just its revision.
-template <typename Response>
-auto WithRevisionOnly() {
-  return [](const auto& written) {
-    Response response;
-    response.set_revision(written.header().revision());
-    return response;
-  };
-}
 
 void MoveToPair(mvccpb::KeyValue& from, v1::Pair& pair) {
   pair.set_key(std::move(*from.mutable_key()));
@@ -175,14 +85,12 @@ absl::Status KeyNotFoundAt(Revision revision) {
 }  // namespace
 
 void NativeKvService::AddTo(RpcService& rpcs) {
-  rpcs.AddUnary("KV/Put", this, &NativeKvService::Put);
-  rpcs.AddUnary("KV/PutWithTtl", this, &NativeKvService::PutWithTtl);
+  writes_.AddTo(rpcs);
+  leases_.AddTo(rpcs);
+  rpcs.AddUnary("KV/OpenSession", &native_, &NativeContext::OpenSession);
   rpcs.AddUnary("KV/Get", this, &NativeKvService::Get);
   rpcs.AddUnary("KV/BatchGet", this, &NativeKvService::BatchGet);
   rpcs.AddUnary("KV/GetTtl", this, &NativeKvService::GetTtl);
-  rpcs.AddUnary("KV/Delete", this, &NativeKvService::Delete);
-  rpcs.AddUnary("KV/DeletePrefix", this, &NativeKvService::DeletePrefix);
-  rpcs.AddUnary("KV/Batch", this, &NativeKvService::WriteBatch);
   rpcs.AddServerStream("KV/Scan", this, &NativeKvService::Scan);
   rpcs.AddServerStream("KV/Watch", this, &NativeKvService::Watch);
   rpcs.AddUnary("KV/Authenticate", this, &NativeKvService::Authenticate);
@@ -206,86 +114,28 @@ RpcMethod NativeKvService::WithNativeErrors(const Method& rule, RpcMethod method
   return method;
 }
 
-absl::Status NativeKvService::CheckServes(bool allow_stale) const {
-  if (allow_stale) return absl::OkStatus();
-  if (parts_.context.learner()) return ToStatus(Error::kNotSupportedForLearner);
-  // Test leader() first, because it is much cheaper.
-  const bool lost = parts_.replica.leader() == 0 && parts_.context.LeaderLost();
-  return lost ? ToStatus(Error::kNoLeader) : absl::OkStatus();
-}
-
-absl::Status NativeKvService::CheckRead(int64_t revision, bool allow_stale) const {
-  if (revision < 0) return InvalidArgument("revision must not be negative; 0 means the latest");
-  return CheckServes(allow_stale);
-}
-
-void NativeKvService::Commit(const Call& call, TxnRequest txn, Done<TxnResponse> done) {
-  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
-  std::vector<std::pair<std::string, Revision>> conditions;
-  for (const etcdserverpb::Compare& compare : txn.compare()) {
-    conditions.emplace_back(compare.key(), compare.mod_revision());
-  }
-  auto check = [conditions =
-                    std::move(conditions)](TxnResponse response) -> absl::StatusOr<TxnResponse> {
-    if (!response.succeeded()) return ConditionFailed(conditions, response);
-    return response;
-  };
-  // keep_ttl alone is the same as etcd's ignore_lease, so it needs no special command.
-  const bool has_ttls = std::ranges::any_of(
-      txn.success(), [](const auto& op) { return op.request_put().lease() != 0; });
-  Done<Encoded<TxnResponse>> checked = Converted<TxnResponse>(std::move(done), std::move(check));
-  if (has_ttls) return parts_.kv.TxnWithTtls(call, Receive(std::move(txn)), std::move(checked));
-  parts_.kv.Txn(call, Receive(std::move(txn)), std::move(checked));
-}
-
-void NativeKvService::Put(const Call& call, Received<v1::PutRequest> request,
-                          Done<v1::PutResponse> done) {
-  etcdserverpb::PutRequest put;
-  put.set_key(std::move(*request.message.mutable_key()));
-  put.set_value(std::move(*request.message.mutable_value()));
-  const auto respond = WithRevisionOnly<v1::PutResponse>();
-  if (request.message.has_if_mod_revision()) {
-    TxnRequest txn;
-    AddCondition(txn, put.key(), request.message.if_mod_revision());
-    *txn.add_success()->mutable_request_put() = std::move(put);
-    return Commit(call, std::move(txn), Mapped<TxnResponse>(std::move(done), respond));
-  }
-  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
-  // Without a condition, both APIs encode a put identically, so the client's bytes are reused.
-  static_assert(int{v1::PutRequest::kKeyFieldNumber} == etcdserverpb::PutRequest::kKeyFieldNumber);
-  static_assert(int{v1::PutRequest::kValueFieldNumber} ==
-                etcdserverpb::PutRequest::kValueFieldNumber);
-  parts_.kv.Put(call, {.message = std::move(put), .bytes = std::move(request.bytes)},
-                Converted<etcdserverpb::PutResponse>(std::move(done), respond));
-}
-
-void NativeKvService::PutWithTtl(const Call& call, v1::PutWithTtlRequest request,
-                                 Done<v1::PutResponse> done) {
-  if (request.expiry_case() != v1::PutWithTtlRequest::kTtlSeconds && !request.keep_ttl()) {
-    return std::move(done)(
-        InvalidArgument("set ttl_seconds or keep_ttl, or use Put for a key that doesn't expire"));
-  }
-  TxnRequest txn;
-  if (request.has_if_mod_revision()) AddCondition(txn, request.key(), request.if_mod_revision());
-  absl::Status status = AddExpiringPut(txn, request);
-  if (!status.ok()) return std::move(done)(std::move(status));
-  Commit(call, std::move(txn),
-         Mapped<TxnResponse>(std::move(done), WithRevisionOnly<v1::PutResponse>()));
+template <typename Request>
+absl::Status NativeKvService::CheckRead(const Request& request) const {
+  if (request.revision() < 0)
+    return InvalidArgument("revision must not be negative; 0 means the latest");
+  RETURN_IF_ERROR(native_.CheckCluster(request.cluster_id(), absl::StatusCode::kOutOfRange));
+  return request.allow_stale() ? absl::OkStatus() : native_.CheckServes();
 }
 
 void NativeKvService::Get(const Call& call, v1::GetRequest request, Done<v1::GetResponse> done) {
-  absl::Status status = CheckRead(request.revision(), request.allow_stale());
+  absl::Status status = CheckRead(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   RangeRequest range;
   range.set_key(std::move(*request.mutable_key()));
   range.set_revision(request.revision());
   range.set_serializable(request.allow_stale());
   const Revision requested = request.revision();
-  const auto respond = [requested](RangeResponse read) -> absl::StatusOr<v1::GetResponse> {
+  const auto respond = [this, requested](RangeResponse read) -> absl::StatusOr<v1::GetResponse> {
     if (read.kvs().empty()) {
       return KeyNotFoundAt(requested != 0 ? requested : read.header().revision());
     }
     v1::GetResponse response;
+    response.set_cluster_id(native_.cluster_id());
     response.set_revision(read.header().revision());
     MoveToPair(*read.mutable_kvs(0), *response.mutable_pair());
     return response;
@@ -295,7 +145,7 @@ void NativeKvService::Get(const Call& call, v1::GetRequest request, Done<v1::Get
 
 void NativeKvService::BatchGet(const Call& call, v1::BatchGetRequest request,
                                Done<v1::BatchGetResponse> done) {
-  absl::Status status = CheckRead(request.revision(), request.allow_stale());
+  absl::Status status = CheckRead(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   TxnRequest txn;
   for (std::string& key : *request.mutable_keys()) {
@@ -306,8 +156,9 @@ void NativeKvService::BatchGet(const Call& call, v1::BatchGetRequest request,
   }
   // An empty transaction would be served as a stale read, so add a no-op to make it linearizable.
   if (request.keys().empty() && !request.allow_stale()) txn.add_success()->mutable_request_txn();
-  const auto respond = [](TxnResponse reads) {
+  const auto respond = [this](TxnResponse reads) {
     v1::BatchGetResponse response;
+    response.set_cluster_id(native_.cluster_id());
     response.set_revision(reads.header().revision());
     for (etcdserverpb::ResponseOp& read : *reads.mutable_responses()) {
       for (mvccpb::KeyValue& found : *read.mutable_response_range()->mutable_kvs()) {
@@ -320,7 +171,7 @@ void NativeKvService::BatchGet(const Call& call, v1::BatchGetRequest request,
 }
 
 Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlRequest request) {
-  CO_RETURN_IF_ERROR(CheckServes());
+  CO_RETURN_IF_ERROR(native_.CheckServes());
   RangeRequest range;
   range.set_key(request.key());
   range.set_keys_only(true);
@@ -336,6 +187,7 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
         [&](auto done) { parts_.kv.ReadKey(call, range, std::move(done)); });
     CO_RETURN_IF_ERROR(read.status());
     if (read->kvs().empty()) co_return KeyNotFoundAt(read->header().revision());
+    response.set_cluster_id(native_.cluster_id());
     const int64_t lease = read->kvs(0).lease();
     if (lease == 0) co_return response;
     const Revision created_before = std::exchange(created, read->kvs(0).create_revision());
@@ -357,70 +209,16 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
   }
 }
 
-void NativeKvService::Delete(const Call& call, v1::DeleteRequest request,
-                             Done<v1::DeleteResponse> done) {
-  DeleteRangeRequest deletion;
-  deletion.set_key(request.key());
-  const auto respond = [](const DeleteRangeResponse& deleted, Revision revision) {
-    v1::DeleteResponse response;
-    response.set_deleted(deleted.deleted() > 0);
-    response.set_revision(revision);
-    return response;
-  };
-  if (request.has_if_mod_revision()) {
-    TxnRequest txn;
-    AddCondition(txn, request.key(), request.if_mod_revision());
-    *txn.add_success()->mutable_request_delete_range() = std::move(deletion);
-    return Commit(call, std::move(txn),
-                  Mapped<TxnResponse>(std::move(done), [respond](const TxnResponse& response) {
-                    return respond(response.responses(0).response_delete_range(),
-                                   response.header().revision());
-                  }));
-  }
-  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
-  const auto convert = [respond](const DeleteRangeResponse& response) {
-    return respond(response, response.header().revision());
-  };
-  parts_.kv.DeleteRange(call, Receive(std::move(deletion)),
-                        Converted<DeleteRangeResponse>(std::move(done), convert));
-}
-
-void NativeKvService::DeletePrefix(const Call& call, v1::DeletePrefixRequest request,
-                                   Done<v1::DeletePrefixResponse> done) {
-  if (request.prefix().empty()) {
-    return std::move(done)(
-        InvalidArgument("the prefix must not be empty, because that would delete all keys"));
-  }
-  if (absl::Status status = CheckServes(); !status.ok()) return std::move(done)(std::move(status));
-  DeleteRangeRequest deletion;
-  deletion.set_key(request.prefix());
-  deletion.set_range_end(EndOfPrefix(request.prefix()));
-  const auto respond = [](const DeleteRangeResponse& deleted) {
-    v1::DeletePrefixResponse response;
-    response.set_deleted(deleted.deleted());
-    response.set_revision(deleted.header().revision());
-    return response;
-  };
-  parts_.kv.DeleteRange(call, Receive(std::move(deletion)),
-                        Converted<DeleteRangeResponse>(std::move(done), respond));
-}
-
-void NativeKvService::WriteBatch(const Call& call, v1::BatchRequest request,
-                                 Done<v1::BatchResponse> done) {
-  absl::StatusOr<TxnRequest> txn = BatchToTxn(std::move(request));
-  if (!txn.ok()) return std::move(done)(txn.status());
-  Commit(call, *std::move(txn),
-         Mapped<TxnResponse>(std::move(done), WithRevisionOnly<v1::BatchResponse>()));
-}
-
 void NativeKvService::Scan(const Call& call, v1::ScanRequest request,
                            Writer<v1::ScanResponse>* writer) {
   absl::StatusOr<RangeRequest> range = ScanToRange(request);
   absl::Status status = range.status();
-  status.Update(CheckRead(request.revision(), request.allow_stale()));
+  status.Update(CheckRead(request));
   if (!status.ok()) return writer->Finish(std::move(status));
-  const auto shape = [end = range->range_end()](RangeResponse page, Revision revision, bool last) {
+  const auto shape = [this, end = range->range_end()](RangeResponse page, Revision revision,
+                                                      bool last) {
     v1::ScanResponse response;
+    response.set_cluster_id(native_.cluster_id());
     response.set_revision(revision);
     if (last) response.set_more(page.more());
     // `more` means that the limit was reached, so this page has at least one key.
@@ -440,23 +238,27 @@ void NativeKvService::Watch(const Call& call, v1::WatchRequest request,
   absl::StatusOr<RangeRequest> range = WatchToRange(request);
   if (!range.ok()) return writer->Finish(range.status());
   KeyRange keys = KeyRange::FromRequest(range->key(), range->range_end());
+  const bool allows_fragments = request.allow_fragments();
   // Capturing `call` by reference is safe, because it is valid until the writer finishes.
   BeginWatch(call, std::move(request), *std::move(range), writer)
-      .Start([this, &call, writer, keys = std::move(keys)](absl::StatusOr<Revision> after) mutable {
+      .Start([this, &call, writer, allows_fragments,
+              keys = std::move(keys)](absl::StatusOr<Revision> after) mutable {
         if (!after.ok()) return writer->Finish(after.status());
-        parts_.watch.SendChanges(call, std::move(keys), *after, writer);
+        parts_.watch.SendChanges(call, std::move(keys), *after, allows_fragments, writer);
       });
 }
 
 Task<Revision> NativeKvService::BeginWatch(const Call& call, v1::WatchRequest request,
                                            RangeRequest range,
                                            Writer<WatchService::Response>* writer) {
-  CO_RETURN_IF_ERROR(CheckServes());
+  CO_RETURN_IF_ERROR(native_.CheckServes());
+  CO_RETURN_IF_ERROR(native_.CheckCluster(request.cluster_id(), absl::StatusCode::kOutOfRange));
   Revision after = 0;
   if (request.send_contents()) {
-    const auto shape = [&after](RangeResponse page, Revision revision, bool last) {
+    const auto shape = [this, &after](RangeResponse page, Revision revision, bool last) {
       after = revision;
       v1::WatchResponse part;
+      part.set_cluster_id(native_.cluster_id());
       if (last) part.set_revision(revision);
       for (mvccpb::KeyValue& found : *page.mutable_kvs()) MoveToPair(found, *part.add_contents());
       return WatchService::Response{part.SerializeAsString()};
@@ -475,6 +277,7 @@ Task<Revision> NativeKvService::BeginWatch(const Call& call, v1::WatchRequest re
   if (after + 1 < state.compacted) co_return ToStatus(Error::kCompacted);
   v1::WatchResponse first;
   first.set_revision(after);
+  first.set_cluster_id(native_.cluster_id());
   const bool taken = co_await Await<bool>([&](auto on_written) {
     writer->Write(WatchService::Response{first.SerializeAsString()}, std::move(on_written));
   });

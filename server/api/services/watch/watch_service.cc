@@ -37,6 +37,7 @@ constexpr size_t kChargeStepBytes = size_t{4} << 10;
 constexpr size_t kWatcherBytes = 512;
 // A fragment may exceed the maximum request size by this much, as in etcd.
 constexpr size_t kFragmentOverhead = size_t{512} << 10;
+constexpr size_t kNativeFragmentBytes = size_t{1} << 20;
 // Streams share the encoding of a batch of events from this size up. Smaller batches are cheaper to
 // copy.
 constexpr size_t kSharedBytesMin = size_t{16} << 10;
@@ -93,6 +94,16 @@ WatchSpec SpecOf(const WatchCreateRequest& request) {
     if (filter == WatchCreateRequest::NODELETE) spec.deletions = false;
   }
   return spec;
+}
+
+// Returns how many of the events go into a fragment, which has at least one.
+size_t CountThatFit(std::span<const SharedEvent* const> events, bool previous, size_t bytes_max) {
+  size_t count = 0;
+  for (size_t bytes = 0; count < events.size(); ++count) {
+    bytes += events[count]->EncodedBytesMax(previous);
+    if (count > 0 && bytes >= bytes_max) break;
+  }
+  return count;
 }
 
 void FillNativeEvent(const SharedEvent& change, kvd::v1::Event& event) {
@@ -293,14 +304,11 @@ class WatchService::Stream final : public Sender {
     header.set_watch_id(batch.id);
     const size_t bytes_max = parts_.options.request_bytes_max + kFragmentOverhead;
     for (std::span rest = batch.events; !rest.empty();) {
-      size_t count = 0;
-      size_t bytes = 0;
-      for (; count < rest.size(); ++count) {
-        const size_t more = rest[count]->EncodedBytesMax(batch.previous);
-        if (batch.fragments && count > 0 && bytes + more >= bytes_max) break;
-        bytes += more;
-      }
+      const size_t count =
+          batch.fragments ? CountThatFit(rest, batch.previous, bytes_max) : rest.size();
       const std::span events = rest.first(count);
+      size_t bytes = 0;
+      for (const SharedEvent* event : events) bytes += event->EncodedBytesMax(batch.previous);
       rest = rest.subspan(count);
       header.set_fragment(!rest.empty());
       // Every fragment but the last carries the revision of its own last event, so that its header
@@ -420,8 +428,8 @@ class WatchService::Stream final : public Sender {
 // A stream of kvd.v1.KV/Watch. It has one watcher, and ends with an error when that watcher fails.
 class WatchService::NativeStream final : public Sender {
  public:
-  NativeStream(const Parts& parts, const Call& call, Writer<Response>* writer)
-      : Sender(parts, call, /*ends_without_leader=*/true, writer) {}
+  NativeStream(const Parts& parts, const Call& call, Revision after, Writer<Response>* writer)
+      : Sender(parts, call, /*ends_without_leader=*/true, writer), complete_(after) {}
 
   void CreateWatcher(WatchSpec spec) {
     // The hub is alive until the stream has ended, and holding the lock keeps End from running.
@@ -439,7 +447,16 @@ class WatchService::NativeStream final : public Sender {
   void Compacted(int64_t, Revision) override { End(ToStatus(Error::kCompacted)); }
   void Failed(int64_t, const absl::Status& status) override { Fail(status); }
   void Progress(std::optional<int64_t>, Revision revision) override { Send({}, revision); }
-  void OnEvents(const WatchEvents& batch) override { Send(batch.events, batch.revision); }
+  void OnEvents(const WatchEvents& batch) override {
+    std::span rest = batch.events;
+    while (batch.fragments) {
+      const size_t count = CountThatFit(rest, /*previous=*/false, kNativeFragmentBytes);
+      if (count == rest.size()) break;
+      Send(rest.first(count), complete_, /*is_fragment=*/true);
+      rest = rest.subspan(count);
+    }
+    Send(rest, batch.revision);
+  }
 
  private:
   // Ends the stream with `status`. If the client's credentials have become invalid, reports that
@@ -450,21 +467,26 @@ class WatchService::NativeStream final : public Sender {
     End(std::move(error));
   }
 
-  void Send(std::span<const SharedEvent* const> events, Revision revision) {
+  void Send(std::span<const SharedEvent* const> events, Revision revision,
+            bool is_fragment = false) {
     // Check the token only periodically, because verifying it for every response would be too slow.
     if (const absl::Duration now = parts_.runtime.Uptime(); now >= next_token_check_) {
       next_token_check_ = now + kTokenCheckInterval;
       if (token_ended_()) return End(ToStatus(Error::kInvalidAuthToken));
     }
     kvd::v1::WatchResponse message;
+    complete_ = revision;
     message.set_revision(revision);
+    message.set_fragment(is_fragment);
     for (const SharedEvent* change : events) FillNativeEvent(*change, *message.add_events());
     Response response{message.SerializeAsString()};
     if (!events.empty()) CountEvents(events, revision, response.size());
     Enqueue(std::move(response));
   }
 
-  absl::Duration next_token_check_ = absl::ZeroDuration();  // Only the hub's loop uses it.
+  // Only the hub's loop uses these fields.
+  absl::Duration next_token_check_ = absl::ZeroDuration();
+  Revision complete_;  // Everything up to this revision has been sent.
 };
 
 void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer) {
@@ -474,7 +496,7 @@ void WatchService::Watch(const Call& call, Reader<Request>* reader, Writer<Respo
 }
 
 void WatchService::SendChanges(const Call& call, KeyRange range, Revision after,
-                               Writer<Response>* writer) {
+                               bool allows_fragments, Writer<Response>* writer) {
   WatchSpec spec;
   const size_t range_bytes = range.first.size() + range.end.size();
   spec.hold = std::make_shared<HeldMemory>(call.memory, kWatcherBytes + 2 * range_bytes);
@@ -482,7 +504,8 @@ void WatchService::SendChanges(const Call& call, KeyRange range, Revision after,
   spec.start = after + 1;
   spec.progress_notify = true;
   spec.progress_before_start = true;
-  const auto stream = std::make_shared<NativeStream>(parts_, call, writer);
+  spec.fragments = allows_fragments;
+  const auto stream = std::make_shared<NativeStream>(parts_, call, after, writer);
   stream->Open(
       WithJitter(std::min(parts_.options.watch_progress_interval, kNativeProgressInterval)));
   stream->CreateWatcher(std::move(spec));

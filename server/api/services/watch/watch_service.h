@@ -44,7 +44,8 @@ class WatchService {
   void Watch(const Call& call, Reader<Request>* reader, Writer<Response>* writer);
   // Streams the changes to `range` as kvd.v1.WatchResponse, and finishes `writer` on an error.
   // This member must have applied the revision `after`.
-  void SendChanges(const Call& call, KeyRange range, Revision after, Writer<Response>* writer);
+  void SendChanges(const Call& call, KeyRange range, Revision after, bool allows_fragments,
+                   Writer<Response>* writer);
 
  private:
   class Sender;

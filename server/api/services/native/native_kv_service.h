@@ -1,5 +1,6 @@
 // Implements kvd.v1.KV, a smaller API for programs without an etcd client. Each request is
 // translated for the services of the etcd API, so both APIs have the same semantics and limits.
+// This class serves the reads and watches, and its members serve the rest.
 #pragma once
 
 #include "proto/kvd/v1/kv.pb.h"
@@ -9,6 +10,9 @@
 #include "server/api/services/kv/kv_service.h"
 #include "server/api/services/lease/lease_service.h"
 #include "server/api/services/middleware/rpc_service.h"
+#include "server/api/services/native/native_context.h"
+#include "server/api/services/native/native_leases.h"
+#include "server/api/services/native/native_writes.h"
 #include "server/api/services/watch/watch_service.h"
 
 namespace kv::api {
@@ -20,6 +24,7 @@ class NativeKvService {
     LeaseService& lease;
     WatchService& watch;
     AuthService& auth;
+    const LockParts& locks;
   };
   explicit NativeKvService(const Parts& parts) : parts_(parts) {}
 
@@ -28,37 +33,28 @@ class NativeKvService {
   RpcMethod WithNativeErrors(const Method& rule, RpcMethod method) const;
 
  private:
-  void Put(const Call& call, Received<kvd::v1::PutRequest> request,
-           Done<kvd::v1::PutResponse> done);
-  void PutWithTtl(const Call& call, kvd::v1::PutWithTtlRequest request,
-                  Done<kvd::v1::PutResponse> done);
   void Get(const Call& call, kvd::v1::GetRequest request, Done<kvd::v1::GetResponse> done);
   void BatchGet(const Call& call, kvd::v1::BatchGetRequest request,
                 Done<kvd::v1::BatchGetResponse> done);
   Task<kvd::v1::GetTtlResponse> GetTtl(const Call& call, kvd::v1::GetTtlRequest request);
-  void Delete(const Call& call, kvd::v1::DeleteRequest request, Done<kvd::v1::DeleteResponse> done);
-  void DeletePrefix(const Call& call, kvd::v1::DeletePrefixRequest request,
-                    Done<kvd::v1::DeletePrefixResponse> done);
-  void WriteBatch(const Call& call, kvd::v1::BatchRequest request,
-                  Done<kvd::v1::BatchResponse> done);
   void Scan(const Call& call, kvd::v1::ScanRequest request, Writer<kvd::v1::ScanResponse>* writer);
   void Watch(const Call& call, kvd::v1::WatchRequest request,
              Writer<WatchService::Response>* writer);
   void Authenticate(const Call& call, kvd::v1::AuthenticateRequest request,
                     Done<kvd::v1::AuthenticateResponse> done);
 
-  // Fails if this member is a learner or has lost its leader. Always passes with `allow_stale`.
-  absl::Status CheckServes(bool allow_stale = false) const;
-  absl::Status CheckRead(int64_t revision, bool allow_stale) const;
-  // Runs a transaction whose comparisons come from AddCondition, and reports a failed condition as
-  // an error. The `lease` field of each put holds a TTL in seconds, not a lease ID.
-  void Commit(const Call& call, etcdserverpb::TxnRequest txn, Done<etcdserverpb::TxnResponse> done);
+  // Checks a GetRequest, a BatchGetRequest or a ScanRequest.
+  template <typename Request>
+  absl::Status CheckRead(const Request& request) const;
   // Sends the first responses of a watch. Returns the revision after which its changes begin.
   Task<Revision> BeginWatch(const Call& call, kvd::v1::WatchRequest request,
                             etcdserverpb::RangeRequest range,
                             Writer<WatchService::Response>* writer);
 
   const Parts parts_;
+  NativeContext native_{parts_};
+  NativeWrites writes_{native_, parts_.kv};
+  NativeLeases leases_{native_, parts_.lease, parts_.locks};
 };
 
 }  // namespace kv::api

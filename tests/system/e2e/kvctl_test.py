@@ -71,7 +71,8 @@ class Cli:
             cwd=self.folder,
             timeout=5 * TIMEOUT,
         )
-        assert result.returncode == code, f"{arguments}: {result.stdout[-500:]}{result.stderr}"
+        expected = code(result) if callable(code) else code
+        assert result.returncode == expected, f"{arguments}: {result.stdout[-500:]}{result.stderr}"
         return result
 
     def out(self, *arguments, **options):
@@ -466,8 +467,10 @@ def test_status_members_and_a_lost_quorum(cli, new_cluster):
         # kvctl gives the members only half a second to explain a timeout, which a busy machine may miss.
         assert_if_idle(f"the error of {command}", explains)
 
-    for command in "get k", "put k v", "find", "history k", "member list", "auth enable":
-        expect_no_leader(*command.split(), code=1)
+    for command in "get k", "find", "history k", "member list":
+        expect_no_leader(*command.split(), code=2)
+    for command in "put k v", "auth enable":  # The member may or may not turn a write away before it times out.
+        expect_no_leader(*command.split(), code=lambda result: 10 if "may have been applied" in result.stderr else 2)
     expect_no_leader("import", "-", "--timeout=1s", stdin='{"key":"aw==","value":""}\n', code=2)
     watch = cli.terminal("kvctl", "watch", "after", "--rev=1")
     watch.expect("the watch will resume")
@@ -502,7 +505,7 @@ def test_the_leader_is_unknown_if_only_the_member_list_arrives(cli, new_cluster,
     threading.Thread(target=balancer.serve_forever).start()
     stack.callback(balancer.shutdown)
     cli.env["KVCTL_ENDPOINTS"] = f"127.0.0.1:{balancer.server_address[1]}"
-    assert "no leader" not in cli.run_kvctl("get", "k", "--command-timeout=1s", code=1).stderr
+    assert "no leader" not in cli.run_kvctl("get", "k", "--command-timeout=1s", code=2).stderr
     assert "the leader is unknown" in cli.run_kvctl("status", code=5).stderr
     assert "the leader is unknown" in cli.run_kvctl("check", "cluster", "--command-timeout=2s", code=1).stdout
 

@@ -330,7 +330,7 @@ class Fork:
             await_status(member, "the history has forked")
         for member in majority:
             read = cluster.kvctl("get", "old", "--consistency=s", endpoints=member.endpoint, check=False, timeout="1s")
-            assert read.returncode == 1
+            assert read.returncode == 2
             assert (fetch(member, "/livez")[0], fetch(member, "/readyz")[0]) == (200, 503)
         return await_plan([alone], "(m1, m2; revision")
 

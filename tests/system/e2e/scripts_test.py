@@ -114,7 +114,7 @@ def test_a_command_waits_for_a_member_that_starts(new_cluster, stack):
     cluster = new_cluster(1)
     flags = [f"--endpoints={cluster.endpoints}", "--dial-timeout=300ms", f"--command-timeout={TIMEOUT}s"]
     early = stack.enter_context(Terminal([alias("etcdctl"), *flags, "put", "k", "v"]))
-    assert run(BIN / "kvctl", *flags, "--dial-timeout=1s", "get", "k").returncode == 1
+    assert run(BIN / "kvctl", *flags, "--dial-timeout=1s", "get", "k").returncode == 2
     cluster.start()
     assert early.finish().text == "OK\n"
     # A long timeout must not delay the step from a silent endpoint to the next one.

@@ -74,7 +74,7 @@ def test_a_state_that_cannot_be_opened_serves_nobody_until_it_is_replaced(new_cl
     damaged.start()
     assert "CURRENT" in await_advice(cluster, "Start the members that are down")
     read = cluster.kvctl("get", "k000", "--consistency=s", endpoints=damaged.endpoint, check=False, timeout="1s")
-    assert read.returncode == 1
+    assert read.returncode == 2
     assert gauge(damaged, "corrupt") == 1
     for member in others:
         member.start()
@@ -157,7 +157,11 @@ def test_a_member_restarts_itself_after_its_program_was_replaced(new_cluster):
 
 def test_a_single_member_serves_what_it_can_and_names_its_backup(new_cluster):
     cluster = new_cluster(1)
-    cluster.flags = [f"--backup-url=file://{cluster.folder}/backup", "--backup-key-file=none", "--backup-interval=100ms"]
+    cluster.flags = [
+        f"--backup-url=file://{cluster.folder}/backup",
+        "--backup-key-file=none",
+        "--backup-interval=100ms",
+    ]
     (member,) = cluster.start().members
     member.await_log("base uploaded")
     fill(cluster)

@@ -53,3 +53,10 @@
   case: kvctl cluster forget --help | grep 'cluster id'
   error: (?i)unknown command
   changelog: "`kvctl cluster forget` is gone"
+
+- test: test_the_statements
+  page: docs/develop/kvctl.md
+  says: No endpoint is reachable (commands inherited from etcdctl return 1 instead)
+  case: KVCTL_ENDPOINTS=unix://$PWD/missing kvctl get k --dial-timeout=100ms || code=$?; echo "exit code $code"; test $code = 1
+  error: exit code 2
+  changelog: An unreachable or leaderless cluster is 2

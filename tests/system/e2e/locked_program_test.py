@@ -12,6 +12,7 @@ import pytest
 
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.pidfd import pidfd_open, pidfd_send_signal
 from kvdtest.programs import alias
 from kvdtest.terminal import Terminal
 
@@ -36,7 +37,7 @@ def lock(single, stack):
         pids = [int(word) for word in kvctl.stdout.readline().split()]
         assert pids, kvctl.stderr.read()
         for pid in pids:
-            stack.callback(kill, os.pidfd_open(pid))
+            stack.callback(kill, pidfd_open(pid))
         return kvctl, pids
 
     return start
@@ -44,7 +45,7 @@ def lock(single, stack):
 
 def kill(pidfd):
     with contextlib.suppress(ProcessLookupError):
-        signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+        pidfd_send_signal(pidfd, signal.SIGKILL)
     os.close(pidfd)
 
 

@@ -26,6 +26,7 @@ import pytest
 from kvdtest.environment import KVD
 from kvdtest.k8s.clients import KVCTL
 from kvdtest.k8s.commands import TIMEOUT, await_condition, kubectl_json, sh
+from kvdtest.pidfd import pidfd_open
 
 pytestmark = [pytest.mark.long, pytest.mark.k8s, pytest.mark.needs("kubectl"), pytest.mark.xdist_group("k8s")]
 
@@ -55,7 +56,7 @@ class Daemon:
         return re.search(rf"--{name}[=\n](.*)", "\n".join(self.flags)).group(1)
 
     def stop(self, how=signal.SIGTERM):
-        with os.fdopen(os.pidfd_open(self.pid)) as process:
+        with os.fdopen(pidfd_open(self.pid)) as process:
             os.kill(self.pid, how)
             assert select.select([process], [], [], TIMEOUT)[0], f"{self.program} has not ended after {how.name}"
 

@@ -1,4 +1,6 @@
-cmake_minimum_required(VERSION 3.25)
+# The client library is built inside its users' projects, so it accepts an older CMake than the rest.
+cmake_minimum_required(VERSION 3.25...4.4)
+set(CMAKE_CXX_SCAN_FOR_MODULES OFF)  # kvd has no C++ modules.
 
 # Default to the compiler that the simulation tests. A client library or a conda environment keeps the usual default,
 # because the compiler has to suit the user's programs or the environment's libraries.
@@ -33,13 +35,14 @@ if(KVD_CLIENT_ONLY)
   return()
 endif()
 
-if(CMAKE_CXX_COMPILER_ID STREQUAL GNU AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 13)
-  message(FATAL_ERROR "g++ ${CMAKE_CXX_COMPILER_VERSION} miscompiles the server's coroutines. Install clang 19 (Debian's "
-    "package clang-19) and run cmake again with --fresh -DCMAKE_CXX_COMPILER=clang++-19, or use g++ 13 or later. "
-    "To build only the client library, which has no coroutines, pass -DKVD_CLIENT_ONLY=ON.")
+cmake_minimum_required(VERSION 4.4)
+if(CMAKE_CXX_COMPILER_ID STREQUAL GNU AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 16)
+  message(FATAL_ERROR "g++ ${CMAKE_CXX_COMPILER_VERSION} is too old for the server. Use g++ 16 or later, or install clang 19 "
+    "(Debian's package clang-19) and run cmake again with --fresh -DCMAKE_CXX_COMPILER=clang++-19. "
+    "To build only the client library, pass -DKVD_CLIENT_ONLY=ON.")
 endif()
 
-set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)

@@ -4,10 +4,12 @@
 # A second image is a drop-in replacement for etcd's, with the same program names and layout:
 #   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.4.0 .
 FROM debian:trixie-slim AS build
-COPY packaging/build-packages.txt /
+COPY packaging/build-packages.txt packaging/build-requirements.txt /
 # The image gets its libraries from this stage, so they need their security updates.
 RUN export DEBIAN_FRONTEND=noninteractive && apt-get update && apt-get upgrade -y -q && \
     xargs apt-get install -y -q --no-install-recommends </build-packages.txt
+RUN python3 -m venv /opt/cmake && /opt/cmake/bin/pip install --quiet -r /build-requirements.txt && \
+    ln -s /opt/cmake/bin/cmake /usr/local/bin
 WORKDIR /source
 COPY CMakeLists.txt CMakePresets.json LICENSE ./
 COPY base base

@@ -7,7 +7,7 @@ dependencies:
   - catch2>=3
   - ccache
   - cli11>=2
-  - cmake>=3.25
+  - cmake>=4.4
   - curl>=7.85
   - fmt>=12
   - gxx=16
@@ -27,20 +27,11 @@ dependencies:
   - pkg-config
   - prometheus-cpp
   - pugixml
-  - python>=3.11
+  - python>=3.15
   - rocksdb=11
   - spdlog>=1.17
   - yaml-cpp
   - zlib
   - zstd
-  # Only the tests need these.
-  - hpack
-  - pexpect
-  - prometheus_client
-  - protobuf
-  - pytest
-  - pytest-timeout
-  - pytest-xdist
-  - pyyaml
-  - websocket-client
+  # Only the tests need this. Their Python libraries are in tests/requirements.txt.
   - xz

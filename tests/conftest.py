@@ -50,7 +50,7 @@ def add_markers(item):
         item.add_marker(pytest.mark.xdist_group("attacks"))
 
 
-@pytest.hookimpl(hookwrapper=True)
+@pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config, items):
     for item in items:
         add_markers(item)
@@ -72,23 +72,24 @@ def pytest_runtest_setup(item):
 
 def fail_unexpected_skip(report):
     if not report.skipped or hasattr(report, "wasxfail"):
-        return
+        return report
     _, _, reason = report.longrepr
     if os.environ.get("KVDTEST_NO_SKIPS"):
         report.outcome, report.longrepr = "failed", f"{reason}; in a long tier, this skip is a failure"
     elif os.environ.get("CI") == "true" and not any(re.search(allowed, reason) for allowed in ALLOWED_SKIPS):
         report.outcome, report.longrepr = "failed", f"{reason}; with CI=true, this skip is a failure"
+    return report
 
 
-@pytest.hookimpl(hookwrapper=True)
+@pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport():
-    fail_unexpected_skip((yield).get_result())
+    return fail_unexpected_skip((yield))
 
 
-@pytest.hookimpl(hookwrapper=True)
+@pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report():
     """A whole file is skipped if it cannot import a library."""
-    fail_unexpected_skip((yield).get_result())
+    return fail_unexpected_skip((yield))
 
 
 def pytest_terminal_summary(terminalreporter):

@@ -47,9 +47,16 @@ jobs:
         with: {fetch-depth: 0}  # The upgrade tests read earlier releases from the history.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v5
-        with: {go-version: stable, cache: false}
+        with: {go-version: "1.27", cache: false}
       - uses: actions/setup-node@v4
-        with: {node-version: 20}
+        with: {node-version: 26}
+      - uses: actions/setup-java@v4
+        with: {distribution: temurin, java-version: 25}
+      - uses: stCarolas/setup-maven@v5
+        with: {maven-version: 3.10.3}
+      # setup-python's builds are for Ubuntu. uv installs the release in .python-version, and ./dev installs CMake.
+      - uses: astral-sh/setup-uv@v6
+      - run: uv python install --default && uv python dir --bin >>"$GITHUB_PATH"
       - uses: azure/setup-helm@v4
       - uses: mamba-org/setup-micromamba@v2
 

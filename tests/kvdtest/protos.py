@@ -27,10 +27,7 @@ def pool():
 
 @functools.cache
 def message_class(name):
-    descriptor = pool().FindMessageTypeByName(name)
-    if hasattr(message_factory, "GetMessageClass"):
-        return message_factory.GetMessageClass(descriptor)
-    return message_factory.MessageFactory(pool()).GetPrototype(descriptor)  # For Debian's protobuf 3.21.
+    return message_factory.GetMessageClass(pool().FindMessageTypeByName(name))
 
 
 def build(descriptor, /, **fields):

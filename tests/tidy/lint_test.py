@@ -15,7 +15,7 @@ needs_go = pytest.mark.needs("go", "staticcheck")
 BAD_NAME = "inline int BadName = 0;\n"
 UNTYPED = "def double(x):\n    return 2 * x\n"
 UNQUOTED = "echo $1\n"
-GO_MODULE = {"go/go.mod": "module example\n\ngo 1.22\n"}
+GO_MODULE = {"go/go.mod": "module example\n\ngo 1.27\n"}
 GO_UNFORMATTED = "package p\n\nvar  A = 1\n"
 GO_SELF_ASSIGNMENT = "package p\n\nfunc B(x int) int {\n\tx = x\n\treturn x\n}\n"
 GO_UNUSED = "package p\n\nfunc unused() {}\n"
@@ -46,7 +46,7 @@ class Repository:
         """Writes what CMake would for a unity build with one module for each source file."""
         units = {f"build/lint-all/unity_{i}.cxx": f'#include "{self.folder / cc}"\n' for i, cc in enumerate(sources)}
         commands = [
-            {"directory": str(self.folder), "file": str(file), "command": f"c++ -std=c++20 -I{self.folder} -c {file}"}
+            {"directory": str(self.folder), "file": str(file), "command": f"c++ -std=c++23 -I{self.folder} -c {file}"}
             for file in map(self.folder.joinpath, units)
         ]
         self.write(units | {"build/lint-all/compile_commands.json": json.dumps(commands)})

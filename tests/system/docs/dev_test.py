@@ -12,6 +12,16 @@ pytestmark = pytest.mark.core
 DOCKER = "docker compose -f packaging/compose.yaml up -d"
 OLD_APT = {"apt-get": '[ "$1" != install ]', "dpkg-query": "false", "id": "echo 0"}
 MICROMAMBA = {"micromamba": 'mkdir -p "$6/bin" && echo "#!/bin/sh" >"$6/bin/cmake" && chmod +x "$6/bin/cmake"'}
+# Plays python3, and the python and pip of each virtual environment. The CMake "from PyPI" is in the folder pypi.
+PYTHON = {
+    "python3": """case "$1 $2" in
+        "-VV ") cat python-version 2>/dev/null || true ;;
+        "-m venv") mkdir -p "$3/bin"; ln -s "$0" "$3/bin/pip"; ln -s "$0" "$3/bin/python" ;;
+        "-m pytest") echo "$KVD_BIN $6" >>runs ;;
+        "-c import cmake"*) echo "$PWD/pypi" ;;
+        install*) echo "$5" >>installs ;;
+    esac"""
+}
 
 
 def dev(folder, stand_ins, *arguments):
@@ -22,9 +32,13 @@ def dev(folder, stand_ins, *arguments):
     for name, script in ({"uname": "echo Linux", "ninja": "true"} | stand_ins).items():
         (path / name).write_text(f"#!/bin/sh\n{script}\n")
         (path / name).chmod(0o755)
-    for name in ".ci", "dev", "environment.yml", "packaging":
+    for name in ".ci", "dev", "environment.yml", "packaging", "tests":
         (folder / name).symlink_to(ROOT / name)
-    return subprocess.run([folder / "dev", *arguments], env={"PATH": path}, capture_output=True, text=True)
+    return dev_again(folder, *arguments)
+
+
+def dev_again(folder, *arguments):
+    return subprocess.run([folder / "dev", *arguments], env={"PATH": folder / "bin"}, capture_output=True, text=True)
 
 
 def build(folder, stand_ins):
@@ -66,16 +80,36 @@ def test_debian_builds_the_release_with_clang(folder, cached, fresh):
 
 
 @pytest.mark.parametrize(
+    "installed, used",
+    [({}, "pypi"), ({"cmake": "false"}, "pypi"), ({"cmake": "echo installed >used"}, "installed")],
+    ids=["missing", "old", "current"],
+)
+def test_cmake_comes_from_pypi_only_if_needed(folder, installed, used):
+    (folder / "pypi").mkdir()
+    (folder / "pypi/cmake").write_text("#!/bin/sh\necho pypi >used\n")
+    (folder / "pypi/cmake").chmod(0o755)
+    done = build(folder, PYTHON | {"apt-get": "true", "dpkg-query": "echo ok installed"} | installed)
+    assert done.returncode == 0, done.stderr
+    assert (folder / "used").read_text() == used + "\n"
+    assert (folder / "installs").exists() == (used == "pypi")
+
+
+def test_the_python_libraries_are_installed_again_only_for_another_python(folder):
+    assert dev(folder, PYTHON | {"cmake": "true"}, "pytest").returncode == 0
+    assert dev_again(folder, "pytest").returncode == 0
+    assert (folder / "installs").read_text() == "tests/requirements.txt\n"
+    (folder / "python-version").write_text("Python 4\n")
+    assert dev_again(folder, "pytest").returncode == 0
+    assert (folder / "installs").read_text() == "tests/requirements.txt\n" * 2
+
+
+@pytest.mark.parametrize(
     "arguments, runs",
     [([], ["build/dev/bin core or sim"]), (["all"], ["build/dev/bin sim", "build/release/bin not sim and not long"])],
     ids=["test", "test_all"],
 )
 def test_the_core_tests_run_once(folder, arguments, runs):
-    python = """case $2 in
-        venv) mkdir -p "$3/bin"; ln -s "$0" "$3/bin/pip" ;;
-        pytest) echo "$KVD_BIN $6" >>runs ;;
-    esac"""
-    done = dev(folder, {"cmake": "true", "ctest": "true", "python3": python}, "test", *arguments)
+    done = dev(folder, PYTHON | {"cmake": "true", "ctest": "true"}, "test", *arguments)
     assert done.returncode == 0, done.stderr
     assert (folder / "runs").read_text().splitlines() == runs
 

@@ -1,6 +1,6 @@
 # The load generator of ./dev bench.
 add_executable(kvbench EXCLUDE_FROM_ALL
-  kvbench.cc grpc_connection.cc grpc_load.cc kubernetes_load.cc kubernetes_objects.cc)
+  kvbench.cc counter_load.cc grpc_connection.cc grpc_load.cc kubernetes_load.cc kubernetes_objects.cc sessions.cc)
 target_link_libraries(kvbench PRIVATE
   kv_proto PkgConfig::nghttp2 OpenSSL::SSL CLI11::CLI11 nlohmann_json::nlohmann_json absl::strings ZLIB::ZLIB)
 kv_fast_build(kvbench ON)

@@ -34,7 +34,8 @@ def steady_rows(name, rate, result):
 def keys_part(store, options):
     def load(*arguments):
         timing = [f"--duration={WARMUP + options.seconds}", f"--warmup={WARMUP}"]
-        result = store.bench(*arguments, *timing, "--target=leader", f"--key-space={options.keys}")
+        api = ["--native"] if options.native else []
+        result = store.bench(*arguments, *timing, *api, "--target=leader", f"--key-space={options.keys}")
         if set(result["answers"]) != {"0"} or result["unanswered"]:
             sys.exit(f"{store.program} did not serve all requests: {result}")
         return result
@@ -107,6 +108,7 @@ def parse_options():
     add("--baseline", "the older kvd binary", metavar="OLD_KVD", required=True)
     add("--kvd", "the kvd binary to measure", default=BIN / "kvd")
     add("--etcd", "also measure the etcd of KVD_ETCD or PATH", action="store_true")
+    add("--native", "send the gets and puts of the keys part through kvd.v1", action="store_true")
     add("--production", PRODUCTION_HELP, action="store_true")
     add("--kvd-flag", "a flag for both programs, for example --kvd-flag=--busy-poll=false", action="append", default=[])
     add("--parts", "what to measure", nargs="+", choices=PARTS, default=PARTS)
@@ -123,6 +125,8 @@ def parse_options():
     options = parser.parse_args()
     if "idle" in options.parts and "keys" not in options.parts:
         parser.error("the idle part needs the keys part")
+    if options.etcd and options.native:
+        parser.error("etcd doesn't serve kvd.v1; leave out --etcd or --native")
     if options.etcd and not find_etcd():
         parser.error("no etcd binary found; set KVD_ETCD to its path")
     return options

@@ -118,15 +118,16 @@ def users_round(servers, seconds):
 
 
 def native_round(servers, seconds, native_first):
-    """Runs each load through both APIs of the same cluster, one right after the other."""
+    """Runs each load through both APIs of the same cluster back to back, and puts also with identities."""
     servers.await_serving()
     fill(servers, KEYS)
-    apis = [("", []), (", kvd.v1", ["--native"])]
+    apis = [("", []), (", kvd.v1", ["--native"]), (", kvd.v1, identities", ["--native", "--sessions=1000"])]
     return {
         name + suffix: row(servers.bench(*arguments, *flags), which)
         for name, which, arguments in loads(seconds)
         if name.endswith("100x10")
         for suffix, flags in (apis[::-1] if native_first else apis)
+        if arguments[0] == "put" or not suffix.endswith("identities")
     }
 
 
@@ -387,7 +388,9 @@ def main():
         "--users", action="store_true", help="measure kvd's CPU time per get without and with users instead"
     )
     kind.add_argument(
-        "--native", action="store_true", help="measure kvd's puts and gets through the etcd API and kvd.v1 instead"
+        "--native",
+        action="store_true",
+        help="measure kvd's puts and gets through the etcd API and kvd.v1, and puts with identities, instead",
     )
     parser.add_argument("--production", action="store_true", help=PRODUCTION_HELP)
     parser.add_argument(
@@ -434,15 +437,26 @@ def main():
 
 
 def report_cost(rounds):
-    """Compares each load with TLS, users or kvd.v1 to the same load without, in the same round."""
+    """Compares each load with TLS, users, kvd.v1 or identities to the same load without, in the same round."""
     for kind, names in rounds[0].items():
         for name in names:
-            plain, _, feature = name.partition(", ")
-            if feature:
+            plain, _, feature = name.rpartition(", ")
+            if plain:
                 rate, cpu = (statistics.median(r[kind][name][n] / r[kind][plain][n] for r in rounds) for n in (0, 1))
                 print(
                     f"{kind}, {plain}: with {feature}, {rate:.1%} of the rate and {cpu:.1%} of the CPU time per request"
                 )
+
+
+def report_identities(rounds):
+    """Compares the medians of all rounds, which is how the target for identities is defined."""
+
+    def median(name, column):
+        return statistics.median(r["kvd"][name][column] for r in rounds)
+
+    plain = "put 100x10, kvd.v1"
+    rate, cpu = (median(f"{plain}, identities", column) / median(plain, column) for column in (0, 1))
+    print(f"Ratio of the medians with and without identities: rate {rate:.3f} (target: 0.9), CPU time {cpu:.3f}")
 
 
 def version_of(program):
@@ -469,6 +483,8 @@ def report(rounds, kinds, options):
     print_table(["load", "kvd", "etcd", "kvd/etcd", "CPU µs per request, kvd / etcd"], lines)
     if options.tls or options.users or options.native:
         report_cost(rounds)
+    if options.native:
+        report_identities(rounds)
     if options.json:
         pathlib.Path(options.json).write_text(json.dumps(rounds, indent=1))
 

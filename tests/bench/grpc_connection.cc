@@ -110,7 +110,7 @@ Connection::~Connection() {
   if (socket_ >= 0) close(socket_);
 }
 
-std::string Connection::Open(SSL_CTX* tls) {
+std::string Connection::Connect(SSL_CTX* tls, int socket_flags) {
   const size_t colon = authority_.rfind(':');
   if (colon == std::string::npos) return "endpoint '" + authority_ + "' is not host:port";
   addrinfo hints{};
@@ -120,10 +120,12 @@ std::string Connection::Open(SSL_CTX* tls) {
                   &found) != 0) {
     return "cannot resolve " + authority_;
   }
-  socket_ = ::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-  const int connected = connect(socket_, found->ai_addr, found->ai_addrlen);
+  socket_ = ::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | socket_flags, 0);
+  const int error = connect(socket_, found->ai_addr, found->ai_addrlen) == 0 ? 0 : errno;
   freeaddrinfo(found);
-  if (connected != 0) return "cannot connect to " + authority_ + ": " + std::strerror(errno);
+  if (error != 0 && error != EINPROGRESS) {
+    return "cannot connect to " + authority_ + ": " + std::strerror(error);
+  }
   const int one = 1;
   setsockopt(socket_, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
   if (tls != nullptr) {

@@ -6,6 +6,7 @@
 
 #include <nghttp2/nghttp2.h>
 #include <openssl/ssl.h>
+#include <sys/socket.h>
 
 #include <cstdint>
 #include <functional>
@@ -59,7 +60,9 @@ class Connection {
   ~Connection();
 
   // Returns an error, or an empty string. `tls` is null for a connection without TLS.
-  std::string Open(SSL_CTX* tls = nullptr);
+  std::string Open(SSL_CTX* tls = nullptr) { return Connect(tls, 0); }
+  // Like Open without TLS, but a connection that fails later becomes lost().
+  std::string OpenWithoutWaiting() { return Connect(nullptr, SOCK_NONBLOCK); }
 
   // Sends one request. `path` is a literal. Without `keep`, `ended` gets an empty response.
   void Call(const char* path, std::string_view request, OnEnd ended, bool keep = true);
@@ -87,6 +90,7 @@ class Connection {
     OnEnd ended;
   };
 
+  std::string Connect(SSL_CTX* tls, int socket_flags);
   int32_t Submit(std::string_view path, Stream stream);
   bool Flush();
   bool AwaitRoom(bool wanted);

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cmath>
 #include <deque>
+#include <numeric>
 #include <random>
 
 #include "proto/etcd/rpc.pb.h"
@@ -32,9 +33,17 @@ void CountAnswer(std::string_view answer, WatchCount& count) {
 // Executes one LoadPlan.
 class Load {
  public:
-  Load(const LoadPlan& plan, const std::function<Request()>& next, const OnAnswer& answered,
+  Load(const LoadPlan& plan, const NextRequest& next, const OnAnswer& answered,
        const LoadMoments& moments)
-      : plan_(plan), next_(next), answered_(answered), moments_(moments), random_(plan.seed) {}
+      : plan_(plan),
+        next_(next),
+        answered_(answered),
+        moments_(moments),
+        random_(plan.seed),
+        due_(plan.slots()),
+        free_slots_(plan.slots()) {
+    std::iota(free_slots_.begin(), free_slots_.end(), size_t{0});
+  }
   Load(const Load&) = delete;
 
   LoadOutcome Run() {
@@ -157,12 +166,16 @@ class Load {
   }
 
   void Send(Connection& connection, uint64_t due) {
-    const auto ended = [this, due](int status, std::string_view response) {
+    const size_t slot = free_slots_.back();
+    free_slots_.pop_back();
+    due_[slot] = due;
+    const auto ended = [this, slot](int status, std::string_view response) {
       --in_flight_;
-      if (due < warm_at_) return;
-      answered_(Now() - due, {.grpc_status = status, .message = std::string(response)});
+      free_slots_.push_back(slot);
+      if (due_[slot] < warm_at_) return;
+      answered_(Now() - due_[slot], {.grpc_status = status, .message = std::string(response)});
     };
-    const Request request = next_();
+    const Request request = next_(slot);
     connection.Call(request.path, request.message, ended, plan_.keep_messages);
   }
 
@@ -172,10 +185,12 @@ class Load {
   }
 
   const LoadPlan& plan_;
-  const std::function<Request()>& next_;
+  const NextRequest& next_;
   const OnAnswer& answered_;
   const LoadMoments& moments_;
   std::mt19937_64 random_;
+  std::vector<uint64_t> due_;  // When the request in each slot was due.
+  std::vector<size_t> free_slots_;
   Poller poller_;
   TlsContext tls_;
   WatchCount watched_;
@@ -195,8 +210,8 @@ class Load {
 
 }  // namespace
 
-LoadOutcome RunLoad(const LoadPlan& plan, const std::function<Request()>& next,
-                    const OnAnswer& answered, const LoadMoments& moments) {
+LoadOutcome RunLoad(const LoadPlan& plan, const NextRequest& next, const OnAnswer& answered,
+                    const LoadMoments& moments) {
   return Load(plan, next, answered, moments).Run();
 }
 
@@ -206,8 +221,8 @@ Response CallOnce(const std::string& endpoint, const Credentials& credentials,
   const LoadPlan plan{
       .endpoints = {endpoint}, .total = 1, .keep_messages = true, .credentials = credentials};
   const LoadOutcome outcome = RunLoad(
-      plan, [&] { return request; }, [&](uint64_t, const Response& response) { got = response; },
-      {});
+      plan, [&](size_t) { return request; },
+      [&](uint64_t, const Response& response) { got = response; }, {});
   if (!outcome.error.empty()) got.message = outcome.error;
   return got;
 }

@@ -47,6 +47,9 @@ struct LoadPlan {
   bool keep_messages = false;
   WatchPlan watch = {};
   Credentials credentials = {};
+
+  // The most requests that can be in flight.
+  size_t slots() const { return static_cast<size_t>(connections) * static_cast<size_t>(streams); }
 };
 
 struct LoadOutcome {
@@ -56,6 +59,10 @@ struct LoadOutcome {
   uint64_t events = 0;      // Events that the watchers received in that time.
   std::string error;        // Why the load could not run. Empty: it did.
 };
+
+// Creates the next request. Each request in flight occupies a slot below LoadPlan::slots(), so the
+// previous request in this slot has ended.
+using NextRequest = std::function<Request(size_t slot)>;
 
 // Called for each response after the warm-up. `latency` is in nanoseconds and starts when the
 // request was due, not when a stream became free. So a server that stalls is charged for all
@@ -69,8 +76,8 @@ struct LoadMoments {
   std::function<void()> done = [] {};
 };
 
-LoadOutcome RunLoad(const LoadPlan& plan, const std::function<Request()>& next,
-                    const OnAnswer& answered, const LoadMoments& moments);
+LoadOutcome RunLoad(const LoadPlan& plan, const NextRequest& next, const OnAnswer& answered,
+                    const LoadMoments& moments);
 
 // Sends one request and waits for its response.
 Response CallOnce(const std::string& endpoint, const Credentials& credentials,

@@ -5,25 +5,30 @@
 // It prints one JSON object: the settings, throughput, latency percentiles in milliseconds, the
 // number of responses by gRPC status, and CPU time per operation of the client. With --pids it also
 // prints CPU time per operation and resident memory of the server processes. ./dev bench uses it to
-// compare kvd with etcd. For `kvbench kubernetes`, see kubernetes_load.h.
+// compare kvd with etcd. For `kvbench kubernetes`, see kubernetes_load.h, and for
+// `kvbench counter`, see counter_load.h.
 
 #include <unistd.h>
 
 #include <CLI/CLI.hpp>
 #include <cstdio>
 #include <cstring>
+#include <exception>
 #include <fstream>
 #include <map>
+#include <optional>
 #include <random>
 #include <sstream>
 
 #include "proto/etcd/rpc.pb.h"
 #include "proto/kvd/v1/kv.pb.h"
 #include "server/raft/random.h"
+#include "tests/bench/counter_load.h"
 #include "tests/bench/figures.h"
 #include "tests/bench/grpc_load.h"
 #include "tests/bench/histogram.h"
 #include "tests/bench/kubernetes_load.h"
+#include "tests/bench/sessions.h"
 
 namespace kv::bench {
 namespace {
@@ -39,6 +44,7 @@ struct Options {
   int64_t ttl = 3600;   // Of granted leases, in seconds.
   bool leased = false;  // Attach each key to the lease with the same number.
   bool native = false;  // Put and get through kvd.v1.KV.
+  size_t sessions = 0;  // If not 0, each native put has an identity.
   bool serializable = false;
   bool count_only = false;
   bool keys_only = false;
@@ -71,11 +77,12 @@ class Workload {
       request << std::ifstream(options.request_file, std::ios::binary).rdbuf();
       value_ = request.str();
     }
+    if (options.sessions > 0) sessions_.emplace(options.plan, options.sessions);
   }
 
-  Request Next() {
+  Request Next(size_t slot) {
     if (name_ == "repeat") return {.path = options_.path.c_str(), .message = value_};
-    if (name_ == "put") return Put();
+    if (name_ == "put") return Put(slot);
     if (name_ == "range") return Range();
     if (name_ == "txn") return Txn();
     if (name_ == "lease-grant") return LeaseGrant();
@@ -83,7 +90,7 @@ class Workload {
     if (name_ == "snapshot") return {.path = "/etcdserverpb.Maintenance/Snapshot", .message = {}};
     const double draw =
         static_cast<double>(random_() >> 11) / static_cast<double>(uint64_t{1} << 53);
-    return draw < options_.reads ? Range() : Put();
+    return draw < options_.reads ? Range() : Put(slot);
   }
 
  private:
@@ -93,10 +100,11 @@ class Workload {
   std::string Key() { return KeyOf(options_, 'k', Number()); }
   static int64_t LeaseOf(uint64_t number) { return static_cast<int64_t>(number) + 1; }
 
-  Request NativePut() {
+  Request NativePut(size_t slot) {
     kvd::v1::PutRequest put;
     put.set_key(Key());
     put.set_value(Value());
+    if (sessions_) *put.mutable_write_id() = sessions_->Next(slot);
     return {.path = "/kvd.v1.KV/Put", .message = put.SerializeAsString()};
   }
 
@@ -107,8 +115,8 @@ class Workload {
     return {.path = "/kvd.v1.KV/Get", .message = get.SerializeAsString()};
   }
 
-  Request Put() {
-    if (options_.native) return NativePut();
+  Request Put(size_t slot) {
+    if (options_.native) return NativePut(slot);
     etcdserverpb::PutRequest put;
     const uint64_t number = Number();
     put.set_key(KeyOf(options_, 'k', number));
@@ -174,6 +182,7 @@ class Workload {
   std::mt19937_64 random_;
   std::string value_;
   uint64_t next_ = 0;
+  std::optional<SessionPool> sessions_;
 };
 
 // Returns the endpoints that match --target.
@@ -220,7 +229,7 @@ int Measure(const std::string& name, Options& options) {
   std::map<int, Usage> after;
   double client_seconds = 0;
   const LoadOutcome outcome = RunLoad(
-      options.plan, [&] { return workload.Next(); },
+      options.plan, [&](size_t slot) { return workload.Next(slot); },
       [&](uint64_t nanoseconds, const Response& response) {
         latency.Add(nanoseconds);
         ++answers[response.grpc_status];
@@ -315,6 +324,22 @@ void AddNative(CLI::App& app, Options& options) {
                            "--from-random-key", "--limit"}) {
     if (CLI::Option* etcd_only = app.get_option_no_throw(name)) native->excludes(etcd_only);
   }
+  if (app.get_name() == "range") return;
+  app.add_option("--sessions", options.sessions,
+                 "Open this many sessions first, and use them in turn to give each put an identity")
+      ->needs(native);
+}
+
+void AddCounter(CLI::App& parent, CounterPlan& plan) {
+  CLI::App& app = *parent.add_subcommand("counter", "Clients that retry increments through faults");
+  app.add_option("--endpoints", plan.endpoints, "host:port of the members, comma-separated")
+      ->delimiter(',')
+      ->required();
+  app.add_option("--key", plan.key, "The key to increment, which must not exist yet");
+  app.add_option("--clients", plan.clients, "Number of clients")->check(CLI::Range(1, 10'000));
+  app.add_flag("!--no-identities", plan.identities, "Send increments without a WriteId");
+  app.add_option("--values", plan.values_file, "File for the returned values")->required();
+  app.callback([&plan] { RunCounter(plan); });
 }
 
 void AddKubernetes(CLI::App& parent, KubernetesPlan& plan) {
@@ -393,6 +418,8 @@ int Main(int argc, char** argv) {
   }
   KubernetesPlan kubernetes;
   AddKubernetes(app, kubernetes);
+  CounterPlan counter;
+  AddCounter(app, counter);
   CLI11_PARSE(app, argc, argv);
   return result;
 }
@@ -400,4 +427,11 @@ int Main(int argc, char** argv) {
 }  // namespace
 }  // namespace kv::bench
 
-int main(int argc, char** argv) { return kv::bench::Main(argc, argv); }
+int main(int argc, char** argv) {
+  try {
+    return kv::bench::Main(argc, argv);
+  } catch (const std::exception& error) {
+    std::fprintf(stderr, "kvbench: %s\n", error.what());
+    return 1;
+  }
+}

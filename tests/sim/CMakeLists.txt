@@ -3,7 +3,7 @@ kv_module(sim
   SRCS blocking_sequence.cc client.cc cluster.cc history.cc invariants.cc member_port.cc native.cc
        replayable_rocksdb.cc scheduler.cc search_order.cc sim_disk.cc sim_network.cc sim_transport.cc watchers.cc
   COLD_SRCS backup_checker.cc backups.cc lockers.cc operators.cc platform.cc pods.cc pods_run.cc recovery_run.cc
-       repair_run.cc run.cc run_api.cc run_faults.cc sick_run.cc swarm.cc tenants.cc
+       repair_run.cc retriers.cc run.cc run_api.cc run_faults.cc sick_run.cc swarm.cc tenants.cc
   DEPS kv_member kv_ops_backup kv_replica_peers kv_kv_watch kv_api_services kv_ops_monitor kv_fault_disk kv_describe
        kv_recovery_plan)
 

@@ -39,6 +39,7 @@ std::unique_ptr<KvStateMachine> ScratchDisk::NewMachine(Cluster& cluster) {
   options.work = [](absl::AnyInvocable<void()&&>) {};
   options.on_background_error = [](const absl::Status& error) { FailRun(Message(error)); };
   options.open_database = disk.opener();
+  options.session_limits = SessionLimitsOf(cluster.options());
   KV_CHECK(CreateDirectory(options.env, options.data_dir).ok());
   KV_CHECK(KvStateMachine::Create(options, cluster::kBootstrapPosition,
                                   cluster.invariants().Configurations().front().members)

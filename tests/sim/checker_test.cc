@@ -464,6 +464,23 @@ TEST_CASE("a key may expire only after the TTL that it still has") {
   CHECK_FALSE(may_expire(0, false, 9 * kSecond));
 }
 
+TEST_CASE("an increment must return the sum of all increments in the log") {
+  const auto may_return = [](int64_t sum) {
+    const Request add{
+        .kind = Kind::kTxn, .then = {{.key = "n", .delta = 5}}, .method = NativeMethod::kIncrement};
+    const Operations history = {{.id = 1, .returned = kSecond, .request = add},
+                                {.id = 2,
+                                 .returned = kSecond,
+                                 .request = add,
+                                 .outcome = Outcome::kAnswered,
+                                 .answer = {.revision = 3, .count = sum, .succeeded = true}}};
+    return !CheckHistory(history, {{.id = 1}, {.id = 2}}).has_value();
+  };
+  CHECK(may_return(10));
+  CHECK_FALSE(may_return(5));
+  CHECK_FALSE(may_return(15));
+}
+
 TEST_CASE("a native get may miss a key only if it overlaps the put") {
   const auto may_miss = [](Time sent) {
     const Operation miss{

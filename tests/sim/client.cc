@@ -15,6 +15,7 @@
 #include "server/kv/ttl_leases.h"
 #include "storage/disk/disk_error.h"
 #include "tests/sim/native.h"
+#include "tests/sim/retriers.h"
 
 namespace kv::sim {
 
@@ -247,13 +248,7 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
     request.ttl =
         std::max(request.ttl, LeaseTtlMin(absl::Nanoseconds(cluster_->election_timeout())));
   }
-  const OperationId id = operations_.size() + 1;
-  operations_.push_back({.id = id,
-                         .invoked = cluster_->scheduler().now(),
-                         .returned = {},
-                         .request = std::move(request)});
-  waiting_.push_back(std::move(done));
-  ++open_;
+  const OperationId id = Begin(std::move(request), std::move(done));
   if (cluster_->tracing()) {
     cluster_->Note(&host, fmt::format("gets request {}: {}", id, Describe(operation(id).request)));
   }
@@ -267,6 +262,32 @@ OperationId History::Issue(Host& host, Request request, absl::Duration deadline,
                     .ended = [this, id, response](
                                  const absl::Status& status) { Finish(id, status, *response); }});
   return id;
+}
+
+OperationId History::Begin(Request request, Done done) {
+  const OperationId id = operations_.size() + 1;
+  operations_.push_back({.id = id,
+                         .invoked = cluster_->scheduler().now(),
+                         .returned = {},
+                         .request = std::move(request)});
+  waiting_.push_back(std::move(done));
+  ++open_;
+  return id;
+}
+
+void History::SetAnswer(OperationId id, Answer answer) {
+  Operation& operation = operations_[id - 1];
+  operation.outcome = Outcome::kAnswered;
+  operation.answer = std::move(answer);
+  operation.returned = cluster_->scheduler().now();
+}
+
+void History::End(OperationId id) {
+  Operation& operation = operations_[id - 1];
+  operation.returned = cluster_->scheduler().now();
+  --open_;
+  if (operation.outcome == Outcome::kAnswered) ++answered_;
+  if (Done done = std::move(waiting_[id - 1])) done(operation);
 }
 
 void History::Renew(Host& host, const std::vector<int64_t>& leases,
@@ -310,20 +331,19 @@ void History::Finish(OperationId id, const absl::Status& status, const std::stri
     operation.answer = status.ok() ? Decode(operation.request.kind, response) : RefusalOf(status);
   }
   const Outcome outcome = operation.outcome;
-  operation.returned = cluster_->scheduler().now();
-  --open_;
-  if (outcome == Outcome::kAnswered) ++answered_;
   if (cluster_->tracing()) {
     cluster_->Note(nullptr, fmt::format("response {}: {}", id,
                                         outcome == Outcome::kAnswered ? Describe(operation.answer)
                                                                       : Describe(status)));
   }
-  if (Done done = std::move(waiting_[id - 1])) done(operation);
+  End(id);
 }
 
-Workload::Workload(Cluster* cluster, History* history, const WorkloadOptions& options)
+Workload::Workload(Cluster* cluster, History* history, const WorkloadOptions& options,
+                   Retriers* retriers)
     : cluster_(cluster),
       history_(history),
+      retriers_(retriers),
       scheduler_(cluster->scheduler()),
       options_(options),
       clients_(options.clients) {}
@@ -358,18 +378,20 @@ void Workload::Ask(size_t client) {
 }
 
 void Workload::Send(size_t client, Host& host, Request request) {
+  History::Done done = [this, client](const Operation& operation) {
+    if (operation.outcome == Outcome::kAnswered) {
+      revision_seen_ = std::max(revision_seen_, operation.answer.revision);
+    }
+    if (operation.request.kind == Kind::kGrant) Granted(operation);
+    if (operation.request.method != NativeMethod::kNone) {
+      return AfterNative(client, operation);
+    }
+    Think(client);
+  };
+  const bool native_write = request.method != NativeMethod::kNone && !IsRead(request);
+  if (retriers_ != nullptr && native_write && retriers_->TryWrite(request, done)) return;
   const Time deadline = scheduler_.Draw(options_.deadline);
-  history_->Issue(host, std::move(request), absl::Nanoseconds(deadline),
-                  [this, client](const Operation& operation) {
-                    if (operation.outcome == Outcome::kAnswered) {
-                      revision_seen_ = std::max(revision_seen_, operation.answer.revision);
-                    }
-                    if (operation.request.kind == Kind::kGrant) Granted(operation);
-                    if (operation.request.method != NativeMethod::kNone) {
-                      return AfterNative(client, operation);
-                    }
-                    Think(client);
-                  });
+  history_->Issue(host, std::move(request), absl::Nanoseconds(deadline), std::move(done));
 }
 
 std::string Workload::DrawKey() { return fmt::format("k{:03}", scheduler_.Below(options_.keys)); }
@@ -595,7 +617,16 @@ Request Workload::DrawNativeRead(NativeMethod method) {
   return read;
 }
 
+// Nothing else writes the key "n", so it ends up with the sum of its increments. The other keys
+// are often missing or hold text.
+Request Workload::DrawIncrement() {
+  Request put{.kind = Kind::kPut, .key = scheduler_.Below(3) == 0 ? DrawKey() : "n"};
+  put.delta = static_cast<int64_t>(scheduler_.Below(10)) - 2;
+  return {.kind = Kind::kTxn, .then = {put}, .method = NativeMethod::kIncrement};
+}
+
 Request Workload::DrawNative() {
+  if (retriers_ != nullptr && scheduler_.Below(4) == 0) return DrawIncrement();
   constexpr NativeMethod kMethods[] = {
       NativeMethod::kPut,          NativeMethod::kPut,        NativeMethod::kPutWithTtl,
       NativeMethod::kPutWithTtl,   NativeMethod::kPutWithTtl, NativeMethod::kDelete,

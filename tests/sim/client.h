@@ -15,6 +15,8 @@
 
 namespace kv::sim {
 
+class Retriers;
+
 // Sends requests and records each with its response.
 class History {
  public:
@@ -23,6 +25,12 @@ class History {
   using Done = std::function<void(const Operation&)>;
   // Sends a request to the member on `host`, which must be serving. `done` may be empty.
   OperationId Issue(Host& host, Request request, absl::Duration deadline, Done done = {});
+
+  // For callers that send the request themselves. SetAnswer may also follow End, if the answer
+  // arrives after the client has given up. End calls `done`.
+  OperationId Begin(Request request, Done done);
+  void SetAnswer(OperationId id, Answer answer);
+  void End(OperationId id);
 
   // Renews leases on one stream to the member on `host`, which must be serving. `done` gets whether
   // the last one was renewed.
@@ -71,7 +79,9 @@ struct WorkloadOptions {
 // Random load. Each client sends a request, waits for the response, pauses, and repeats.
 class Workload {
  public:
-  Workload(Cluster* cluster, History* history, const WorkloadOptions& options);
+  // With `retriers`, most native writes have an identity and are retried, and some are increments.
+  Workload(Cluster* cluster, History* history, const WorkloadOptions& options,
+           Retriers* retriers = nullptr);
   void Start();
   void Stop() { stopped_ = true; }
 
@@ -84,6 +94,7 @@ class Workload {
   void Send(size_t client, Host& host, Request request);
   Request Draw();
   Request DrawNative();
+  Request DrawIncrement();
   Request DrawNativeRead(NativeMethod method);
   Request DrawNativePut(bool with_expiry);
   std::string DrawPrefix();
@@ -103,6 +114,7 @@ class Workload {
 
   Cluster* const cluster_;
   History* const history_;
+  Retriers* const retriers_;  // May be null.
   Scheduler& scheduler_;
   const WorkloadOptions options_;
   std::vector<Client> clients_;

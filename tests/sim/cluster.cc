@@ -106,6 +106,11 @@ class RealNetwork final : public Network {
 
 }  // namespace
 
+SessionLimits SessionLimitsOf(const ClusterOptions& options) {
+  if (options.sessions_max == 0) return {};
+  return {.pool = 0, .share_min = options.sessions_max};
+}
+
 Cluster::Cluster(const ClusterOptions& options)
     : options_(options),
       delays_(options.delays),
@@ -113,6 +118,7 @@ Cluster::Cluster(const ClusterOptions& options)
       wire_(&scheduler_, options.wire),
       invariants_([this](MemberId id) { return DiskOf(id); }, options.thorough),
       platform_(&scheduler_) {
+  if (options.sessions_max != 0) invariants_.sessions().SetCapacity(options.sessions_max);
   spdlog::set_level(spdlog::level::off);
   if (options_.trace) {
     spdlog::set_default_logger(
@@ -241,6 +247,7 @@ NodeConfig Cluster::ConfigOf(const Host& host, Process* process) {
   config.storage.record_cache_bytes = size_t{64} << 10;
   config.storage.memtable_bytes = size_t{1} << 20;
   config.storage.block_cache_bytes = size_t{1} << 20;
+  config.storage.session_limits = SessionLimitsOf(options_);
   config.storage.open_database = host.disk->opener();
   if (configure) configure(host, config);
   process->priority = config.replica.leader_priority;

@@ -62,9 +62,12 @@ struct ClusterOptions {
   // Of the members. The default plays the next release.
   uint32_t max_cluster_version = kMaxClusterVersion + 1;
   std::vector<uint32_t> leader_priorities;  // Of the first hosts. Other hosts have the default.
+  size_t sessions_max = 0;                  // Of one user. 0: kvd's default, which no run reaches.
   // If set, members run with --auth-users-file=users, and read their files with it.
   std::function<absl::StatusOr<std::string>(int host, const std::string& path)> read_file = {};
 };
+
+SessionLimits SessionLimitsOf(const ClusterOptions& options);
 
 struct Host;
 

@@ -7,6 +7,7 @@
 #include <unordered_map>
 #include <utility>
 
+#include "absl/strings/numbers.h"
 #include "base/check.h"
 
 namespace kv::sim {
@@ -32,6 +33,13 @@ bool Satisfies(const T& found, Condition::Relation relation, const T& wanted) {
   return false;
 }
 
+// Returns the number that an increment adds to, or nothing if the value is other text.
+std::optional<int64_t> CounterIn(const Row* row) {
+  int64_t number = 0;
+  if (row != nullptr && !absl::SimpleAtoi(row->value, &number)) return std::nullopt;
+  return number;
+}
+
 }  // namespace
 
 bool IsRead(const Request& request) {
@@ -50,7 +58,8 @@ Answer NativeView(const Request& request, Answer answer) {
   if (method == NativeMethod::kNone || answer.refusal != Refusal::kNone) return answer;
   if (!IsRead(request)) {
     if (!answer.succeeded) return {};
-    const bool counts = method == NativeMethod::kDelete || method == NativeMethod::kDeletePrefix;
+    const bool counts = method == NativeMethod::kDelete || method == NativeMethod::kDeletePrefix ||
+                        method == NativeMethod::kIncrement;
     return {.revision = answer.revision,
             .count = counts ? answer.parts.front().count : 0,
             .succeeded = true};
@@ -93,13 +102,15 @@ std::string_view Describe(Kind kind) {
 std::string Describe(const Request& request) {
   std::string text(Describe(request.kind));
   if (request.method != NativeMethod::kNone) {
-    constexpr std::string_view kNames[] = {"",      "Put", "PutWithTtl", "Delete", "DeletePrefix",
-                                           "Batch", "Get", "BatchGet",   "GetTtl", "Scan"};
+    constexpr std::string_view kNames[] = {
+        "",          "Put", "PutWithTtl", "Delete", "DeletePrefix", "Batch",
+        "Increment", "Get", "BatchGet",   "GetTtl", "Scan"};
     text = kNames[static_cast<size_t>(request.method)];
   }
   if (!request.key.empty()) text += " " + request.key;
   if (!request.end.empty()) text += ".." + request.end;
   if (request.kind == Kind::kPut) text += "=" + request.value.substr(0, 16);
+  if (request.delta) text += fmt::format("old{:+}", *request.delta);
   if (request.revision != 0) text += fmt::format(" at {}", request.revision);
   if (request.lease != 0) text += fmt::format(" lease {}", request.lease);
   if (request.ttl != 0) text += fmt::format(" for {} s", request.ttl);
@@ -127,6 +138,7 @@ std::string Describe(const Answer& answer) {
   if (answer.refusal == Refusal::kLeaseExists) return "lease already exists";
   if (answer.refusal == Refusal::kNoSpace) return "no space";
   if (answer.refusal == Refusal::kCorrupt) return "corrupt";
+  if (answer.refusal == Refusal::kNotANumber) return "not a number";
   std::string text = fmt::format("revision {} count {}", answer.revision, answer.count);
   if (answer.more) text += " more";
   if (answer.expires) text += " expires";
@@ -196,8 +208,12 @@ void Model::Put(const Request& request, int64_t at, Answer& answer) {
           .mod = at,
           .version = 1,
           .lease = request.ttl > 0 ? kTtlLease : request.lease};
+  if (request.delta) {
+    answer.count = CounterIn(old).value() + *request.delta;
+    row.value = std::to_string(answer.count);
+  }
   if (old != nullptr) {
-    if (request.keeps_lease) row.lease = old->lease;
+    if (request.keeps_lease || request.delta) row.lease = old->lease;
     if (request.keeps_value) row.value = old->value;
     row.create = old->create;
     row.version = old->version + 1;
@@ -251,6 +267,7 @@ Refusal Model::CheckRanges(const std::vector<Request>& requests) const {
       return Refusal::kLeaseNotFound;
     }
     if (request.keeps_lease && Current(request.key) == nullptr) return Refusal::kKeyNotFound;
+    if (request.delta && !CounterIn(Current(request.key))) return Refusal::kNotANumber;
     if (request.kind != Kind::kRange || request.revision == 0) continue;
     if (request.revision > revision_) return Refusal::kFuture;
     if (request.revision < compacted_) return Refusal::kCompacted;
@@ -510,8 +527,11 @@ class Checker {
   std::optional<std::string> CheckAnswered() const {
     for (const Operation& operation : history_) {
       if (operation.outcome != Outcome::kAnswered || IsRead(operation.request)) continue;
-      // A member with a quota refuses a write before it reaches the log.
-      if (!done_.contains(operation.id) && operation.answer.refusal != Refusal::kNoSpace) {
+      // A member with a quota refuses a write before it reaches the log. In the native API, only a
+      // final result counts as such an answer, and it must come from the log.
+      const bool may_skip_log = operation.answer.refusal == Refusal::kNoSpace &&
+                                operation.request.method == NativeMethod::kNone;
+      if (!done_.contains(operation.id) && !may_skip_log) {
         return Where(operation) + " was acknowledged but is missing from the log";
       }
     }

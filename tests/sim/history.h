@@ -32,6 +32,7 @@ enum class NativeMethod : uint8_t {
   kDelete,
   kDeletePrefix,
   kBatch,
+  kIncrement,
   kGet,
   kBatchGet,
   kGetTtl,
@@ -80,8 +81,9 @@ struct Request {
   std::vector<Request> then{};
   std::vector<Request> otherwise{};
   NativeMethod method = NativeMethod::kNone;
-  bool keeps_lease = false;  // Native kPut: keep_ttl.
-  std::string remaining{};   // kScan: the Operation::remaining to send in place of the range.
+  bool keeps_lease = false;        // Native kPut: keep_ttl.
+  std::optional<int64_t> delta{};  // The kPut of an increment, in place of `value`.
+  std::string remaining{};         // kScan: the Operation::remaining to send in place of the range.
 };
 
 // Whether the request is served without the log: a range, or a transaction of ranges.
@@ -115,13 +117,15 @@ enum class Refusal : uint8_t {
   kLeaseExists,
   kNoSpace,
   kCorrupt,
+  kNotANumber,
 };
 
 struct Answer {
   Refusal refusal = Refusal::kNone;
   int64_t revision = 0;     // From the response header.
   std::vector<Row> rows{};  // The rows of a range, or the previous rows.
-  int64_t count = 0;        // Found or deleted keys; kGrant: the TTL; kAlarm: changed alarms.
+  // Found or deleted keys; kGrant: the TTL; kAlarm: changed alarms; an increment: the sum.
+  int64_t count = 0;
   bool more = false;
   bool succeeded = false;  // kTxn.
   std::vector<Answer> parts{};

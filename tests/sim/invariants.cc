@@ -239,8 +239,19 @@ void InvariantChecker::CheckCommits(Life& life, const raft::Core& core, Time now
     if (entry->kind == EntryKind::kMembers) {
       configurations_[index] = raft::MembersOf(*entry);
     }
+    if (entry->kind == EntryKind::kCommand) TrackSessions(*entry);
   }
   life.commit = core.commit();
+}
+
+void InvariantChecker::TrackSessions(const Entry& entry) {
+  const CommandView command = ReadCommand(entry.data).value_or(CommandView());
+  if (command.kind == kvd::internal::SESSION_OPEN) sessions_.Open(entry.index);
+  const WriteIdentity& identity = command.identity;
+  if (identity.session != 0 &&
+      !sessions_.Attempt(identity.session, identity.sequence, entry.index)) {
+    skipped_attempts_.insert(entry.index);
+  }
 }
 
 // An entry may be committed only if it is durable on a quorum of the current configuration.
@@ -303,7 +314,7 @@ std::vector<CommittedCommand> InvariantChecker::Log() const {
   log.reserve(committed_.size());
   for (size_t i = 0; i < committed_.size(); ++i) {
     const Entry& entry = *committed_[i];
-    if (entry.kind != EntryKind::kCommand) continue;
+    if (entry.kind != EntryKind::kCommand || skipped_attempts_.contains(entry.index)) continue;
     CommittedCommand& committed = log.emplace_back();
     committed.id = OperationOf(entry.data);
     committed.index = entry.index;

@@ -22,6 +22,7 @@
 #include "server/raft/core.h"
 #include "storage/mvcc/mvcc.h"
 #include "tests/sim/history.h"
+#include "tests/sim/session_model.h"
 #include "tests/sim/sim_disk.h"
 
 namespace kv::sim {
@@ -77,8 +78,9 @@ class InvariantChecker {
   }
   // Of the member that has applied the most.
   Revision newest_revision() const { return digests_.empty() ? 1 : digests_.back().second; }
-  // All commands in log order.
+  // All commands in log order, except for attempts that their session must not execute.
   std::vector<CommittedCommand> Log() const;
+  SessionModel& sessions() { return sessions_; }  // As of the last committed entry.
   // The newest configuration that is committed.
   const raft::Members& committed_members() const {
     return configurations_.empty() ? bootstrap_record_ : configurations_.rbegin()->second;
@@ -94,6 +96,7 @@ class InvariantChecker {
  private:
   void CheckTail(Life& life, const raft::Core& core);
   void CheckCommits(Life& life, const raft::Core& core, Time now);
+  void TrackSessions(const Entry& entry);
   bool IsDurable(const raft::Members& members, const Entry& entry) const;
   void CheckLeader(const raft::Core& core);
   void CheckConfigurations(const raft::Core& core);
@@ -121,6 +124,8 @@ class InvariantChecker {
   std::vector<Time> committed_at_;
   std::vector<Time> applied_at_;  // Of the committed entries that some member has applied.
   std::map<Index, raft::Members> configurations_;
+  SessionModel sessions_;
+  std::set<Index> skipped_attempts_;
   std::set<MemberId> bounded_;  // Members that have had a quota.
   // Digest and revision of the state after each entry, by index. Revision 0: not seen.
   std::vector<std::pair<uint64_t, Revision>> digests_;

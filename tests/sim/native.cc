@@ -101,6 +101,10 @@ Answer DecodeNativeResponse(const std::string& bytes, Operation& operation) {
     }
     case NativeMethod::kBatch:
       return {.revision = Parsed<kvd::v1::BatchResponse>(bytes).revision(), .succeeded = true};
+    case NativeMethod::kIncrement: {
+      const auto response = Parsed<kvd::v1::IncrementResponse>(bytes);
+      return {.revision = response.revision(), .count = response.value(), .succeeded = true};
+    }
     case NativeMethod::kGet: {
       const auto response = Parsed<kvd::v1::GetResponse>(bytes);
       return {.revision = response.revision(), .rows = {RowOf(response.pair())}};
@@ -187,6 +191,12 @@ std::pair<std::string_view, std::string> EncodeNative(const Request& request) {
     }
     case NativeMethod::kBatch:
       return {"/kvd.v1.KV/Batch", EncodeNativeBatch(request)};
+    case NativeMethod::kIncrement: {
+      kvd::v1::IncrementRequest increment;
+      increment.set_key(request.then.front().key);
+      increment.set_delta(request.then.front().delta.value());
+      return {"/kvd.v1.KV/Increment", increment.SerializeAsString()};
+    }
     case NativeMethod::kGet: {
       kvd::v1::GetRequest get;
       get.set_key(request.key);
@@ -216,17 +226,24 @@ void DecodeNative(const absl::Status& status, const std::string& response, Opera
   }
   const bool reads_one_key =
       request.method == NativeMethod::kGet || request.method == NativeMethod::kGetTtl;
-  const ErrorDetails::Reason reason = ReasonOf(status);
+  const ErrorDetails details = DetailsOf(status);
+  const ErrorDetails::Reason reason = details.reason();
   operation.outcome = Outcome::kAnswered;
   if (status.ok()) {
     operation.answer = DecodeNativeResponse(response, operation);
-  } else if (status == ConnectionBroke() || !IsNotApplied(DetailsOf(status))) {
+  } else if (status == ConnectionBroke() || !IsNotApplied(details)) {
     operation.outcome = Outcome::kUnknown;
   } else if (reason == ErrorDetails::REASON_CONDITION_FAILED ||
              (reads_one_key && reason == ErrorDetails::REASON_KEY_NOT_FOUND)) {
     operation.answer = {};
   } else if (reason == ErrorDetails::REASON_KEY_NOT_FOUND) {
     operation.answer = {.refusal = Refusal::kKeyNotFound};
+  } else if (reason == ErrorDetails::REASON_NOT_A_NUMBER) {
+    operation.answer = {.refusal = Refusal::kNotANumber};
+  } else if (details.is_final() && reason == ErrorDetails::REASON_STORE_FULL) {
+    operation.answer = {.refusal = Refusal::kNoSpace};
+  } else if (details.is_final() && reason == ErrorDetails::REASON_CLUSTER_CORRUPT) {
+    operation.answer = {.refusal = Refusal::kCorrupt};
   } else if (absl::IsOutOfRange(status) && request.revision != 0) {
     const bool compacted = reason == ErrorDetails::REASON_COMPACTED;
     operation.answer.refusal = compacted ? Refusal::kCompacted : Refusal::kFuture;

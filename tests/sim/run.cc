@@ -28,7 +28,8 @@ Run::Run(const Swarm& swarm)
       cluster_(swarm.cluster),
       scheduler_(cluster_.scheduler()),
       history_(&cluster_),
-      workload_(&cluster_, &history_, swarm.workload),
+      retriers_(&cluster_, &history_, swarm.retries.value_or(RetryOptions())),
+      workload_(&cluster_, &history_, swarm.workload, swarm.retries ? &retriers_ : nullptr),
       watchers_(&cluster_, swarm.watchers),
       operators_(&cluster_),
       lockers_(&cluster_, &history_),
@@ -77,6 +78,7 @@ RunResult Run::Execute() {
   scheduler_.RunFor(swarm_.faults_for);
   Heal();
   CheckProgress();
+  CheckRetriesEnd();
   CheckQuota();
   CheckMemberCalls();
   CheckOldDisks();
@@ -185,6 +187,7 @@ void Run::CheckProgress() {
       },
       10 * timeout + kSettled);
   workload_.Stop();
+  retriers_.Stop();
   lockers_.Stop();
   tenants_.Stop();
   cluster_.Await(
@@ -215,6 +218,22 @@ void Run::CheckProgress() {
     if (history_.operation(probe).answer.refusal == Refusal::kNone) return;
   }
   FailRun("the cluster refuses writes after the faults stopped");
+}
+
+// Lets all delayed messages arrive. After that, the latest write of each session must get a final
+// result, which is the same as before if it had one, unless the session was evicted.
+void Run::CheckRetriesEnd() {
+  if (!swarm_.retries) return;
+  const auto idle = [this] {
+    StartFallen();
+    return retriers_.idle();
+  };
+  for (int tries = 0; tries < 20; ++tries) {
+    cluster_.Await("all attempts to end", idle, 2 * swarm_.retries->late_max + kDecided);
+    LiftAlarms();
+    if (!retriers_.ConfirmLatestWrites(cluster_.AwaitLeader())) return;
+  }
+  FailRun("a retried write gets no final result after the faults stopped");
 }
 
 void Run::AwaitPreferredLeader() {

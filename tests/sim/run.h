@@ -17,6 +17,7 @@
 #include "tests/sim/cluster.h"
 #include "tests/sim/lockers.h"
 #include "tests/sim/operators.h"
+#include "tests/sim/retriers.h"
 #include "tests/sim/swarm.h"
 #include "tests/sim/tenants.h"
 #include "tests/sim/watchers.h"
@@ -98,6 +99,7 @@ class Run {
   void Heal();
   void StartFallen();
   void CheckProgress();
+  void CheckRetriesEnd();
   void AwaitPreferredLeader();
   Time TimeToJoin() const;  // The most that a new member may need.
   void AskUntil(const std::function<const MemberOperation&(Host&)>& ask,
@@ -128,6 +130,7 @@ class Run {
   Cluster cluster_;
   Scheduler& scheduler_;
   History history_;
+  Retriers retriers_;
   Workload workload_;
   Watchers watchers_;
   Operators operators_;

@@ -195,6 +195,18 @@ void DrawSickMembers(uint64_t seed, Swarm& swarm) {
   for (uint32_t& priority : swarm.cluster.leader_priorities) priority = draw.OneOf(0U, 1U, 2U, 9U);
 }
 
+void DrawRetries(Draw& draw, Swarm& swarm) {
+  RetryOptions& retries = swarm.retries.emplace();
+  retries.loss_permille = draw.Sometimes(250);
+  retries.repeat_permille = draw.Sometimes(300);
+  retries.late_permille = 20 + draw.Below(200);
+  // The run lasts until the last message has arrived, so only a few can afford minutes.
+  retries.late_max = draw.OneOf(2, 2, 10, 10, 10, 10, 10, 180) * kSecond;
+  retries.interval.least = draw.OneOf(20, 100) * kMillisecond;
+  retries.interval.spread = draw.OneOf(200, 600) * kMillisecond;
+  swarm.cluster.sessions_max = draw.OneOf(0U, 0U, 3U, 8U);
+}
+
 // Has its own random numbers, so that the other seeds keep their runs. The constant selects none of
 // the regression seeds that are older than the native clients.
 void DrawNativeClients(uint64_t seed, Swarm& swarm) {
@@ -202,6 +214,7 @@ void DrawNativeClients(uint64_t seed, Swarm& swarm) {
   if (draw.Below(4) > 0) return;
   swarm.workload.native = true;
   swarm.watchers.native = true;
+  if (draw.Below(4) > 0) DrawRetries(draw, swarm);
 }
 
 void DrawBackups(Draw& draw, BackupsOptions& backups) {
@@ -316,6 +329,7 @@ Swarm DrawSwarmWithBackups(uint64_t seed) {
   swarm.workload.think.spread = draw.OneOf(150, 400, 1500) * kMillisecond;
   swarm.workload.ranges = 2;
   swarm.workload.native = false;  // BackupChecker doesn't track keys with a TTL.
+  swarm.retries.reset();
   swarm.watchers.clients = 0;
   swarm.lockers = 0;
   swarm.hoarder = false;

@@ -9,6 +9,7 @@
 #include "server/ops/backup/options.h"
 #include "tests/sim/client.h"
 #include "tests/sim/cluster.h"
+#include "tests/sim/retriers.h"
 #include "tests/sim/watchers.h"
 
 namespace kv::sim {
@@ -73,6 +74,7 @@ struct Swarm {
   WorkloadOptions workload;
   WatchersOptions watchers;
   std::optional<BackupsOptions> backups;
+  std::optional<RetryOptions> retries;  // Needs `workload.native`.
   uint64_t lockers = 0;
   bool tenants = false;  // Users are enabled.
   bool hoarder = false;  // A client opens calls and does not read them.

@@ -10,13 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from kvdtest.cluster import await_condition, kvctl
 from kvdtest.environment import BIN, ROOT
 from kvdtest.json_client import JsonClient, b64
+from kvdtest.native import KV, acquire, final, grant, rejected, write_ids
 from kvdtest.users import READWRITE, WRITE, Client
-
-KV = "/kvd.v1.KV/"
-
-
-def rejected(reason, **facts):
-    return {"reason": f"REASON_{reason}", "outcome": "OUTCOME_NOT_APPLIED", **facts}
 
 
 def test_the_leader_and_a_follower_send_the_same_details(new_cluster):
@@ -32,6 +27,11 @@ def test_the_leader_and_a_follower_send_the_same_details(new_cluster):
     root = stranger.enable()
     ann = stranger.login("ann")
     conditions = [{"key": "a/none"}, {"key": long_key, "mod_revision": 1}]
+    _, fence = acquire(ann, "a/lock")
+    lost = {"key": fence.key, "token": fence.token - 1, "cluster_id": fence.cluster_id}
+    ids = write_ids(ann)
+    skipped, used = next(ids), next(ids)
+    ann.do(KV + "Increment", key="a/counter")
     cases = [
         (stranger, KV + "Get", {"key": "a/"}, rejected("CREDENTIALS_MISSING")),
         (Client(None, "wrong"), "KV/Put", {"key": "a/"}, rejected("TOKEN_INVALID")),
@@ -60,6 +60,18 @@ def test_the_leader_and_a_follower_send_the_same_details(new_cluster):
         (root, KV + "Put", {"key": "q/2"}, rejected("QUOTA_EXCEEDED", limit="1")),
         (ann, KV + "Put", {"key": "q/2"}, rejected("QUOTA_EXCEEDED")),  # She may not see the quota.
         (root, "Auth/UserAdd", {"name": "ann", "password": "ann-password"}, rejected("ALREADY_EXISTS")),
+        (ann, KV + "Increment", {"key": long_key}, rejected("NOT_A_NUMBER")),
+        (ann, KV + "Increment", {"key": "a/counter", "delta": 2**63 - 1}, rejected("OVERFLOW")),
+        (ann, KV + "Increment", {"key": long_key, "write_id": used}, final("NOT_A_NUMBER")),
+        (ann, KV + "Put", {"key": "a/", "write_id": skipped}, rejected("SEQUENCE_TOO_OLD")),
+        (root, KV + "Put", {"key": "a/", "write_id": used}, rejected("SESSION_EXPIRED")),
+        (stranger, KV + "OpenSession", {}, rejected("CREDENTIALS_MISSING")),
+        (ann, KV + "GrantLease", {}, rejected("INVALID_REQUEST")),
+        (ann, KV + "RenewLease", {"lease_id": 7}, rejected("LEASE_NOT_FOUND")),
+        (ann, KV + "RevokeLease", {}, rejected("INVALID_REQUEST")),
+        (ann, KV + "Lock", {"name": "a/lock", "lease_id": grant(ann), "no_wait": True}, rejected("LOCK_HELD")),
+        (ann, KV + "Put", {"key": "a/", "fence": lost}, rejected("LOCK_LOST")),
+        (ann, KV + "Get", {"key": "a/", "cluster_id": fence.cluster_id ^ 1}, rejected("OTHER_CLUSTER")),
     ]
     for member in cluster.members:
         for client, method, fields, expected in cases:
@@ -91,9 +103,9 @@ def test_a_rejected_write_and_one_that_may_apply_have_different_exit_codes(new_c
     follower.signal(signal.SIGSTOP)
     with ThreadPoolExecutor() as pool:
         writes = [("put", "k", "v"), ("put", "t", "v", "--ttl=60"), ("role", "add", "r"), ("lease", "grant", "60")]
-        codes = list(pool.map(lambda command: code(*command), [*writes, ("get", "k")]))
+        codes = list(pool.map(lambda command: code(*command), [*writes, ("get", "k"), ("incr", "n")]))
     follower.signal(signal.SIGCONT)
-    assert codes == [10, 10, 10, 10, 2]
+    assert codes == [10, 10, 10, 10, 2, 2]  # incr can't open its session, so it never sends the increment.
     await_condition("the write", lambda: cluster.kvctl("get", "k", check=False).stdout == "v")
 
 

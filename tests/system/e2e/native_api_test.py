@@ -9,10 +9,10 @@ from kvdtest.grpc_client import WINDOW_UPDATE, Connection, frame
 from kvdtest.json_client import JsonClient, b64, next_result
 from kvdtest.members import await_standbys, join, joiners
 from kvdtest.metrics import metric
+from kvdtest.native import KV, final, grant
 from kvdtest.protos import request_for
 from kvdtest.users import READWRITE, WRITE, Client
 
-KV = "/kvd.v1.KV/"
 OK, INVALID_ARGUMENT, DEADLINE_EXCEEDED, PERMISSION_DENIED, RESOURCE_EXHAUSTED = 0, 3, 4, 7, 8
 OUT_OF_RANGE, UNAVAILABLE, UNAUTHENTICATED = 11, 14, 16
 NO_LEADER = "this member has no leader; the request was not applied"
@@ -77,7 +77,7 @@ def test_json_serves_every_method(new_cluster):
         assert http.call("kvd/kv/get", key=key)["pair"]["expires"]
         assert http.call("kvd/kv/scan", prefix=key, keys_only=True)["result"]["pairs"][0]["expires"]
         http.call("kvd/kv/put", key=key)
-        assert http.call("kvd/kv/getttl", key=key) == {}
+        assert "ttl_seconds" not in http.call("kvd/kv/getttl", key=key)
         assert not http.call("kvd/kv/batchget", keys=[key])["pairs"][0]["expires"]
         watch = watcher.ask("/v3/kvd/kv/watch", {"key": key, "send_contents": True})
         assert next_result(watch)["contents"][0]["key"] == key
@@ -85,6 +85,16 @@ def test_json_serves_every_method(new_cluster):
         assert await_condition("the event", lambda: next_result(watch).get("events"))[0]["type"] == "TYPE_DELETE"
         assert "deleted" not in http.call("kvd/kv/deleteprefix", prefix=key)
         assert json.load(http.ask("/v3/kvd/kv/authenticate", {}))["message"] == "authentication is not enabled"
+
+        write_id = {"session": http.call("kvd/kv/opensession")["session"], "sequence": 1}
+        lease = http.call("kvd/kv/grantlease", ttl_seconds=1000)["lease_id"]
+        assert http.call("kvd/kv/renewlease", lease_id=lease)["ttl_seconds"] == "1000"
+        fence = http.call("kvd/kv/lock", name=b64("lock"), lease_id=lease)["fence"]
+        for _ in range(2):
+            assert http.call("kvd/kv/increment", key=key, delta=-3, fence=fence, write_id=write_id)["value"] == "-3"
+        assert http.call("kvd/kv/revokelease", lease_id=lease)["cluster_id"] == fence["cluster_id"]
+        late = http.ask("/v3/kvd/kv/increment", {"key": key, "fence": fence, "write_id": {**write_id, "sequence": 2}})
+        assert json.load(late)["details"] == final("LOCK_LOST")
 
 
 def test_a_watch_resumes_from_any_revision_that_the_store_has(new_cluster):
@@ -227,7 +237,14 @@ def test_a_standby_serves_every_method_and_a_learner_only_stale_reads(stack):
     cluster = stack.enter_context(joiners(4, flags=["--max-voters=3", "--standby-learners"]))
     await_standbys(cluster.start(), 1)
     reads = {"Get": {"key": "k"}, "BatchGet": {"keys": ["k"]}, "Scan": {"prefix": "k"}}
+    lease = {"lease_id": grant(Client(cluster.members[3]))}
     others = {
+        "OpenSession": {},
+        "Increment": {"key": "x"},
+        "GrantLease": {"ttl_seconds": 1000},
+        "RenewLease": lease,
+        "Lock": {"name": "lock", **lease},
+        "RevokeLease": lease,
         "Put": {"key": "k"},
         "PutWithTtl": {"key": "k", "ttl_seconds": 1000},
         "GetTtl": {"key": "k"},

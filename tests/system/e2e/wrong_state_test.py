@@ -11,6 +11,8 @@ import pytest
 from kvdtest import backups
 from kvdtest.cluster import await_condition
 from kvdtest.falsify import falsify
+from kvdtest.native import new_write_id
+from kvdtest.users import Client
 
 OFTEN = "--compact-hash-check-time=1s"
 NEVER = "--compact-hash-check-time=1h"
@@ -85,7 +87,7 @@ def test_a_state_and_its_copy_do_not_outvote_the_right_member(new_cluster):
     cluster.kvctl("put", "k", "new")
 
 
-@pytest.mark.parametrize("part", ["users", "lease", "quotas", "attachment", "revision", "compacted"])
+@pytest.mark.parametrize("part", ["users", "lease", "quotas", "attachment", "revision", "compacted", "session"])
 def test_a_member_is_repaired_if_only_this_part_differs(new_cluster, part):
     cluster = new_cluster(3, [OFTEN]).start()
     cluster.kvctl("role", "add", "r")
@@ -97,7 +99,9 @@ def test_a_member_is_repaired_if_only_this_part_differs(new_cluster, part):
         cluster.kvctl("put", "k", "v")
     cluster.kvctl("compaction", "2")
     odd = cluster.members[0]
+    session = int.from_bytes(new_write_id(Client(odd))["session"][8:16], "little")
     changes = {
+        "session": (b"s" + struct.pack(">Q", session), flipped(0)),
         "lease": (b"l" + struct.pack(">Q", lease), b"z"),
         "attachment": (b"a" + struct.pack(">Q", lease) + b"q/k", None),
         "revision": (b"mhead", flipped(17)),

@@ -14,6 +14,7 @@ from kvdtest.cluster import Member, await_condition
 from kvdtest.environment import KVD, ROOT
 from kvdtest.json_client import b64
 from kvdtest.members import await_standbys, ids_by_name, join, joiners, voters
+from kvdtest.native import KV, RememberedWrites, acquire, assert_nothing_of_version_5, contents
 from kvdtest.releases import (
     NEXT,
     assert_restores,
@@ -25,6 +26,7 @@ from kvdtest.releases import (
     upgrade_status,
 )
 from kvdtest.stores import EVERYTHING, PASSWORD, Store, run, single
+from kvdtest.users import Client
 from kvdtest.workload import Workload, revision_of
 
 pytestmark = [pytest.mark.long, pytest.mark.upgrade]
@@ -174,6 +176,29 @@ def test_snapshots_pass_between_the_releases(new_cluster, sender, receiver):
     cluster.await_healthy()
     revision = leader.status()["header"]["revision"]
     await_condition("the late member to have it all", lambda: late.status()["header"]["revision"] >= revision)
+
+
+def test_nothing_that_the_old_release_would_ignore_is_handed_out_during_the_upgrade(new_cluster):
+    cluster = new_cluster(3)
+    cluster.program = OLD
+    version = await_raised(cluster.start())
+    m1, m2, old = cluster.members
+    for member in m1, m2:
+        replace(cluster, member, NEW)
+    client = Client(m1)
+    for leader in old, m2:
+        make_leader(cluster, leader)
+        cluster.await_healthy()
+        assert_nothing_of_version_5(client)
+    for member, advice in (m1, "upgrade all members"), (old, "0.5 or later"):
+        refused = cluster.kvctl("incr", "counter", endpoints=member.endpoint, check=False)
+        assert refused.returncode == 1 and advice in refused.stderr
+    assert contents(Client(old), "") == {}
+
+    replace(cluster, old, NEW)
+    await_upgrade_status(cluster, machine_version=version + 1, in_progress=False)
+    assert acquire(client, "lock")[1].cluster_id == client.do(KV + "Put", key="k").cluster_id != 0
+    RememberedWrites(client, "w/").assert_remembered(Client(old))
 
 
 def write_as_tenant(cluster, member):

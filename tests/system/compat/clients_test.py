@@ -49,11 +49,8 @@ def prepare_node(folder):
 
 def prepare_java(folder):
     source = shutil.copytree(HERE / "java", folder / "java")
-    download(
-        ["mvn", "--batch-mode", "--quiet", "dependency:build-classpath", "-Dmdep.outputFile=classpath"],
-        source,
-        "the libraries of pom.xml",
-    )
+    goals = ["enforcer:enforce", "dependency:build-classpath", "-Dmdep.outputFile=classpath"]
+    download(["mvn", "--batch-mode", "--quiet", *goals], source, "the libraries of pom.xml")
     return ["java", "-enableassertions", "-cp", (source / "classpath").read_text(), source / "Main.java"], {}
 
 

@@ -20,9 +20,10 @@ def test_a_program_in_each_language_holds_a_lock():
         shutil.copytree(ROOT / "client/examples/recipes", home, dirs_exist_ok=True)
         install = commands("From the Debian package", "docs/develop/clients.md")[0]
         in_folder(machine.disk, f"cd /root; apt-get install python3; {install}")
-        # The machines reach no registry, so Go's and Python's libraries come from outside.
+        # The machines reach no registry, so Go's and Python's libraries come from outside, the latter for Debian's Python.
         run("go", "build", "-C", home / "go", "-o", home / "lock", "./lock")
-        libraries = run(python_with_grpc(), "-c", "import site; print(site.getsitepackages()[0])").strip()
+        python = python_with_grpc("/usr/bin/python3")
+        libraries = run(python, "-c", "import site; print(site.getsitepackages()[0])").strip()
         shutil.copytree(libraries, home / "python", dirs_exist_ok=True)
         machine.run("""cmake -S cpp -B build; cmake --build build --target lock; cd python; protos=/usr/share/kvd/proto
             python3 -m grpc_tools.protoc -I $protos --python_out=. --grpc_python_out=. $protos/etcd/*.proto""")

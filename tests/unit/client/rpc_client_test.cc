@@ -225,10 +225,11 @@ TEST_CASE("the details of a member's error count instead of its code and text") 
   const auto classify = [](ErrorDetails::Outcome outcome, const absl::Status& error) {
     return ClassifyError(Kind::kWrite, WithOutcome(outcome, error));
   };
-  const RetryDecision turned_away = classify(ErrorDetails::OUTCOME_NOT_APPLIED, Unavailable("any"));
+  const RetryDecision turned_away =
+      classify(ErrorDetails::OUTCOME_NOT_APPLIED, absl::UnavailableError("any"));
   CHECK((turned_away.retry && turned_away.outcome == WriteOutcome::kNotDone));
   const RetryDecision lost =
-      classify(ErrorDetails::OUTCOME_UNKNOWN, Unavailable("etcdserver: no leader"));
+      classify(ErrorDetails::OUTCOME_UNKNOWN, absl::UnavailableError("etcdserver: no leader"));
   CHECK((!lost.retry && lost.outcome == WriteOutcome::kUnknown));
 }
 

@@ -211,10 +211,10 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   const bool only_deletes = dry_run.writes.puts.empty() && QuotasNeedDryRun(quotas, all, demands);
   // A transaction that puts nothing is not rate-limited, so a client could fill the log with ones
   // that fail. If the dry run failed, return its error instead of proposing the command.
-  if (only_deletes && !has_identity) RETURN_IF_ERROR(dry_run.refusal);
+  if (only_deletes && !needs_log) RETURN_IF_ERROR(dry_run.refusal);
   RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), dry_run.writes));
   const bool is_no_op = only_deletes && dry_run.deletion_bytes == 0;
-  if (is_no_op && has_identity) {
+  if (is_no_op && needs_log) {
     // This no-op has to go into the log, so it counts against the rate limits like a put.
     for (const KeyRange& range : all.deletions) {
       const std::optional<size_t> quota = quotas.FindOverlap(range);
@@ -223,7 +223,7 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
       }
     }
   }
-  admitted.changes_nothing = is_no_op && !has_identity;
+  admitted.changes_nothing = is_no_op && !needs_log;
   admitted.rate_charges = RateChargesOf(
       assumed, quotas, demands, only_deletes && !is_no_op ? OverRate::kMark : OverRate::kRefuse);
   return admitted;

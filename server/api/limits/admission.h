@@ -50,7 +50,7 @@ struct WriteAdmission {
   uint64_t reply_bytes_max = 0;
   uint64_t deletion_bytes_max = 0;
   // Only the log can give such a write its result, so AdmittedWrite::changes_nothing is never set.
-  bool has_identity = false;
+  bool needs_log = false;
 };
 
 // Returns the smallest amount of spare memory that any member reports, or RESOURCE_EXHAUSTED if

@@ -168,6 +168,34 @@ def test_a_former_holder_learns_of_the_loss_whatever_the_key_contains(client):
     client.do(KV + "Put", key="not-a-number", value="text")
     assert result_of(client, "PutWithTtl", key="missing", keep_ttl=True, fence=fence) == LOST
     assert result_of(client, "Increment", key="not-a-number", fence=fence) == LOST
+    client.do(KV + "Put", key="full/n", value="41")
+    client.do("/kvd.v1.Quotas/Set", prefix="full/", keys=1)
+    assert result_of(client, "Increment", key="full/n", fence=fence) == LOST
+
+
+def test_a_waiter_survives_an_abandoned_attempt_with_its_lease(stack, client):
+    holder, _ = acquire(client, "twice")
+    lease = grant(client)
+    waiting = begin_lock(stack, client, "twice", lease)
+    await_queue(client, "twice", 2)
+    before = revision(client)
+    with client.open(KV + "Lock", {"name": "twice", "lease_id": lease}):
+        await_condition("the second attempt", lambda: revision(client) > before)
+    await_queue(client, "twice", 1)
+    release(client, holder)
+    client.do(KV + "Put", key="guarded", fence=waiting.read_answer().fence)
+
+
+def test_a_waiter_whose_key_may_remain_gets_an_unknown_outcome(stack, new_cluster):
+    cluster = new_cluster(1).start()
+    client = Client(cluster.members[0])
+    holder, _ = acquire(client, "kept")
+    waiting = begin_lock(stack, client, "kept", grant(client))
+    await_queue(client, "kept", 2)
+    cluster.kvctl("user", "add", "root:a-long-root-password")
+    cluster.kvctl("auth", "enable")
+    cluster.kvctl("--user=root:a-long-root-password", "lease", "revoke", f"{holder:x}")
+    assert read_result(waiting)["outcome"] == "OUTCOME_UNKNOWN"
 
 
 def test_names_leases_fences_and_quotas_are_checked(client):

@@ -11,6 +11,7 @@ from kvdtest.native import (
     RememberedWrites,
     contents,
     final,
+    grant,
     new_write_id,
     rejected,
     result_of,
@@ -66,6 +67,17 @@ def test_a_reused_sequence_number_does_not_acknowledge_another_write(client):
         assert result_of(client, method, key="reused", write_id=write_id, **fields) == rejected("INVALID_REQUEST")
     assert client.do(KV + "Put", key="reused", value="a", write_id=write_id) == first
     assert revision(client) == first.revision
+
+
+def test_writes_whose_requests_encode_alike_are_told_apart(client):
+    write_id = new_write_id(client)
+    client.do(KV + "Put", key="alike", write_id=write_id)
+    assert result_of(client, "Delete", key="alike", write_id=write_id) == rejected("INVALID_REQUEST")
+
+    write_id, leased = new_write_id(client), {"put": {"key": "leased", "lease_id": grant(client)}}
+    client.do(KV + "Batch", writes=[leased, {"put": {"key": "alike", "ttl_seconds": 4000}}], write_id=write_id)
+    longer = [leased, {"put": {"key": "alike", "ttl_seconds": 5000}}]
+    assert result_of(client, "Batch", writes=longer, write_id=write_id) == rejected("INVALID_REQUEST")
 
 
 def test_an_unknown_or_malformed_identity_is_refused(client):

@@ -234,7 +234,7 @@ WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& c
           .request_bytes_max = parts.options.request_bytes_max,
           .reply_bytes_max = std::min<uint64_t>(kReplyBytesMax, call.response_bytes_max),
           .deletion_bytes_max = parts.options.deletion_bytes_max,
-          .has_identity = mode.has_identity};
+          .needs_log = mode.needs_log};
 }
 
 template <typename Request>

@@ -19,8 +19,8 @@ namespace kv::api {
 
 // How the command of a kvd.v1 write differs from that of etcd's API.
 struct WriteMode {
-  bool ttl_puts = false;  // The `lease` of each put is a TTL in seconds (0 for none).
-  bool has_identity = false;
+  bool ttl_puts = false;    // The `lease` of each put is a TTL in seconds (0 for none).
+  bool needs_log = false;   // A dry run can't produce the reply, which is a WriteResult.
   std::string fields = {};  // Encoded fields of the Command that need cluster version 5.
 };
 

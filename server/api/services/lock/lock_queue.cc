@@ -214,9 +214,9 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
   Lease LeaseOf(int64_t id) const { return parts_.store.mvcc()->FindLease(id).value_or(Lease()); }
   bool is_lock() const { return request_.kind == QueueRequest::Kind::kLock; }
   absl::Status KeyLostError() const {
-    return WithReason(
+    return kQueueKeyLostTag.AddTo(WithReason(
         ErrorDetails::REASON_LEASE_NOT_FOUND,
-        absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader"));
+        absl::UnknownError(is_lock() ? "mutex: session is expired" : "election: not leader")));
   }
   bool ended() {
     const MutexLock lock(mutex_);
@@ -243,6 +243,8 @@ class LockWaiter final : public WaitingCall, public std::enable_shared_from_this
     }
     if (watch != 0) parts_.hub.Close(watch);
     if (waiting && own_key == OwnKey::kDelete) DeleteKey();
+    // The key may remain, for example if the client has lost the permission to delete it.
+    if (waiting && !entry.ok()) entry = WithOutcome(ErrorDetails::OUTCOME_UNKNOWN, entry.status());
     parts_.waiting.Remove(shared_from_this());
     std::move(done)(std::move(entry));
   }

@@ -13,6 +13,7 @@
 #include <string>
 
 #include "absl/functional/any_invocable.h"
+#include "base/status_tag.h"
 #include "proto/etcd/rpc.pb.h"
 #include "server/api/rpc/call.h"
 #include "server/api/services/common/context.h"
@@ -29,6 +30,9 @@ struct QueueRequest {
   std::string value;  // The value of the client's key in an election.
   bool waits = true;  // If false, the call fails unless the client is first in the queue.
 };
+
+// Marks the error of a call whose key was deleted while it waited.
+inline constexpr StatusTag kQueueKeyLostTag{"kvd/queue-key-lost"};
 
 struct QueueEntry {
   std::string key;

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/bytes.h"
-#include "base/entry.h"
 #include "base/status.h"
 #include "proto/error_details.h"
 #include "server/api/rpc/wire.h"
@@ -92,7 +91,7 @@ Task<kvd::v1::OpenSessionResponse> NativeContext::OpenSession(const Call& call,
 }
 
 absl::StatusOr<WriteIdentity> NativeContext::IdentityOf(const kvd::v1::WriteId& id,
-                                                        std::string_view request) const {
+                                                        uint32_t checksum) const {
   // More bits would let someone who reads the disk confirm guesses of an erased value.
   constexpr uint32_t kChecksumMask = 0xffff;
   ByteReader token(id.session());
@@ -100,7 +99,7 @@ absl::StatusOr<WriteIdentity> NativeContext::IdentityOf(const kvd::v1::WriteId& 
   const WriteIdentity identity{.session = token.U64(),
                                .nonce = token.U64(),
                                .sequence = id.sequence(),
-                               .checksum = Crc32c(request) & kChecksumMask};
+                               .checksum = checksum & kChecksumMask};
   if (!token.AtEnd() || identity.session == 0) {
     return InvalidArgument("write_id.session must be a token from OpenSession");
   }

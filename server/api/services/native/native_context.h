@@ -34,10 +34,9 @@ class NativeContext {
 
   Task<kvd::v1::OpenSessionResponse> OpenSession(const Call& call,
                                                  kvd::v1::OpenSessionRequest request);
-  // Decodes the identity of a write, and fails if its session is from another cluster. `request`
-  // must be the same in all attempts of the write.
-  absl::StatusOr<WriteIdentity> IdentityOf(const kvd::v1::WriteId& id,
-                                           std::string_view request) const;
+  // Decodes the identity of a write, and fails if its session is from another cluster. `checksum`
+  // is that of the request, and must be the same in all attempts of the write.
+  absl::StatusOr<WriteIdentity> IdentityOf(const kvd::v1::WriteId& id, uint32_t checksum) const;
   // Returns a callback for the reply to a write. If the write has an identity and was turned away
   // for a lasting reason, the callback first looks for the result of an earlier attempt.
   Done<WriteResult> OrEarlierResult(const Call& call, const WriteIdentity& identity,

@@ -1,8 +1,10 @@
 #include "server/api/services/native/native_leases.h"
 
+#include <optional>
 #include <string>
 #include <utility>
 
+#include "base/entry.h"
 #include "base/status.h"
 #include "proto/error_details.h"
 #include "server/api/services/common/responses.h"
@@ -50,7 +52,7 @@ Task<v1::GrantLeaseResponse> NativeLeases::Grant(const Call& call, v1::GrantLeas
   std::string fields;
   if (request.has_write_id()) {
     CO_ASSIGN_OR_RETURN(identity,
-                        native_.IdentityOf(request.write_id(), grant.SerializeAsString()));
+                        native_.IdentityOf(request.write_id(), Crc32c(grant.SerializeAsString())));
     fields = EncodeIdentity(identity);
   }
   const auto decode = [](const auto& reply) -> absl::StatusOr<WriteResult> {
@@ -110,7 +112,27 @@ Task<> NativeLeases::CheckLock(const Call& call, v1::LockRequest request) {
 
 void NativeLeases::Lock(const Call& call, v1::LockRequest request,
                         Writer<v1::LockResponse>* writer) {
-  const auto respond = [this, writer](absl::StatusOr<QueueEntry> entry) {
+  QueueRequest queued{.kind = QueueRequest::Kind::kLock,
+                      .name = request.name(),
+                      .lease = request.lease_id(),
+                      .value = {},
+                      .waits = !request.no_wait()};
+  // Capturing `call` by reference is safe, because it is valid until the writer finishes.
+  CheckLock(call, std::move(request))
+      .Start([this, &call, writer, queued = std::move(queued)](absl::Status checked) {
+        checked.ok() ? Enqueue(call, queued, writer) : writer->Finish(std::move(checked));
+      });
+}
+
+void NativeLeases::Enqueue(const Call& call, const QueueRequest& request,
+                           Writer<v1::LockResponse>* writer) {
+  auto respond = [this, &call, request, writer](absl::StatusOr<QueueEntry> entry) {
+    if (kQueueKeyLostTag.IsOn(entry.status())) {
+      // An abandoned attempt with the same lease takes the key with it. If the key went with its
+      // lease instead, the next put fails.
+      const std::optional<Lease> lease = locks_.store.mvcc()->FindLease(request.lease);
+      if (lease && !lease->ended()) return Enqueue(call, request, writer);
+    }
     if (!entry.ok()) return writer->Finish(NativeLockError(entry.status()));
     v1::LockResponse response;
     response.set_cluster_id(native_.cluster_id());
@@ -119,20 +141,9 @@ void NativeLeases::Lock(const Call& call, v1::LockRequest request,
     response.mutable_fence()->set_cluster_id(response.cluster_id());
     WriteLast(writer, std::move(response));
   };
-  QueueRequest queued{.kind = QueueRequest::Kind::kLock,
-                      .name = request.name(),
-                      .lease = request.lease_id(),
-                      .value = {},
-                      .waits = !request.no_wait()};
-  // Capturing `call` by reference is safe, because it is valid until the writer finishes.
-  CheckLock(call, std::move(request))
-      .Start(
-          [this, &call, writer, respond, queued = std::move(queued)](absl::Status checked) mutable {
-            if (!checked.ok()) return writer->Finish(std::move(checked));
-            WaitInQueue(
-                locks_, call, std::move(queued),
-                [writer](auto gone) { writer->OnCancel(std::move(gone)); }, respond);
-          });
+  WaitInQueue(
+      locks_, call, request, [writer](auto gone) { writer->OnCancel(std::move(gone)); },
+      std::move(respond));
 }
 
 }  // namespace kv::api

@@ -22,6 +22,8 @@ class NativeLeases {
   Task<kvd::v1::RevokeLeaseResponse> Revoke(const Call& call, kvd::v1::RevokeLeaseRequest request);
   void Lock(const Call& call, kvd::v1::LockRequest request, Writer<kvd::v1::LockResponse>* writer);
   Task<> CheckLock(const Call& call, kvd::v1::LockRequest request);
+  void Enqueue(const Call& call, const QueueRequest& request,
+               Writer<kvd::v1::LockResponse>* writer);
 
   NativeContext& native_;
   LeaseService& leases_;

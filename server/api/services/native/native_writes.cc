@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/entry.h"
 #include "base/log_limit.h"
 #include "base/status.h"
 #include "base/text.h"
@@ -146,7 +147,7 @@ absl::StatusOr<NativeWrites::Write> NativeWrites::Begin(const Request& request) 
   Write write;
   if (request.has_write_id()) {
     // After a restore, this error comes first, because the others would suggest a known outcome.
-    RETURN_IF_ERROR(native_.IdentityOf(request.write_id(), {}).status());
+    RETURN_IF_ERROR(native_.IdentityOf(request.write_id(), 0).status());
     write.id = &request.write_id();
   }
   if constexpr (requires { request.cluster_id(); }) {
@@ -188,10 +189,13 @@ void NativeWrites::Submit(const Call& call, const Write& write, Received<Request
                           Done<WriteResult> done) {
   WriteMode mode = write.mode;
   if (write.id != nullptr) {
-    const absl::StatusOr<WriteIdentity> identity = native_.IdentityOf(*write.id, request.bytes);
+    // Requests of different types can have the same bytes, and so can a lease and a TTL.
+    const auto type = static_cast<uint32_t>(2 * Request::descriptor()->index() + mode.ttl_puts);
+    const absl::StatusOr<WriteIdentity> identity =
+        native_.IdentityOf(*write.id, Crc32c(request.bytes, Crc32c(mode.fields, type)));
     if (!identity.ok()) return std::move(done)(identity.status());
     mode.fields += EncodeIdentity(*identity);
-    mode.has_identity = true;
+    mode.needs_log = true;
     done = native_.OrEarlierResult(call, *identity, std::move(done));
   }
   if constexpr (std::is_same_v<Request, etcdserverpb::TxnRequest>) {
@@ -311,6 +315,7 @@ Task<v1::IncrementResponse> NativeWrites::Increment(const Call& call,
   put.set_value(std::to_string(request.has_delta() ? request.delta() : 1));
   put.set_prev_kv(true);  // This makes the put need read permission.
   write.increments = true;
+  write.mode.needs_log = true;
   write.mode.fields = EncodeIncrement();
   CO_ASSIGN_OR_RETURN(const WriteResult result,
                       co_await Await<absl::StatusOr<WriteResult>>(

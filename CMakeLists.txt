@@ -126,7 +126,8 @@ target_compile_options(kv_flags INTERFACE
   -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wsign-conversion -Wnon-virtual-dtor -Wold-style-cast
   $<$<CXX_COMPILER_ID:Clang>:-Wthread-safety>
   # The first warning is wrong in unity builds. The others are wrong inside the standard library.
-  $<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage -Wno-restrict -Wno-maybe-uninitialized>)
+  $<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage -Wno-restrict -Wno-maybe-uninitialized>
+  $<$<CXX_COMPILER_ID:GNU>:-Wno-cpp>)  # Debian 12's Abseil includes <ciso646>, which now has a #warning.
 
 # Applies KVD_FAST_BUILD to TARGET. If UNOPTIMIZED is true, the speed of its code matters less than
 # the time to compile it. A third argument names another header to precompile.

@@ -42,6 +42,10 @@ std::unique_ptr<pb::Message> NewMessage(const pb::Descriptor* type) {
       pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
 }
 
+absl::Status UnknownMethodError() {
+  return WithReason(ErrorDetails::REASON_UNSUPPORTED, absl::NotFoundError("Not Found"));
+}
+
 // Builds the error for a request that can't be parsed. It copies only the field name from the
 // parser's `error`, because the rest may quote a password.
 absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
@@ -54,8 +58,9 @@ absl::Status InvalidJson(const pb::Descriptor& type, std::string_view error) {
   if (!names_field) {
     return InvalidArgument("the request is not a valid JSON object of type {}", type.name());
   }
-  return InvalidArgument("invalid value for request field {}; keys and values must be base64",
-                         field);
+  const bool takes_bytes = error.ends_with("TYPE_BYTES");
+  return InvalidArgument("invalid value for request field {}{}", field,
+                         takes_bytes ? "; keys and values must be base64" : "");
 }
 
 // kvd's own methods use all of a request or refuse it, whereas etcd's ignore what they don't know.
@@ -342,10 +347,10 @@ void JsonGateway::AddTo(RpcMethods& methods) {
   }
   // Add a fallback for all other paths under /v3/. It fails as early as the authentication step.
   const auto not_found = [](const std::shared_ptr<RpcCall>& call, const std::string&) {
-    call->Send(OnlyStatus(absl::NotFoundError("Not Found")));
+    call->Send(OnlyStatus(UnknownMethodError()));
   };
   const auto not_found_at_once = [](const std::shared_ptr<RpcCall>&, RpcMethod::Checked done) {
-    std::move(done)(absl::NotFoundError("Not Found"));
+    std::move(done)(UnknownMethodError());
   };
   add("", {.start = not_found, .format = kJson, .authenticate = not_found_at_once});
 }

@@ -216,7 +216,7 @@ void CallSession::OnPlainHeaders(HttpCall& call) {
     const std::string text = "cross-origin requests from " +
                              plain.origin.substr(0, kAuthorityBytesMax) +
                              " are not allowed; to allow them, add the origin to --cors";
-    return Respond(call, {403, R"({"message":)" + QuoteJson(text) + "}\n", "application/json"});
+    return Fail(call, PermissionDenied(text));
   }
   plain.AddCors(options.allowed_origins);
   if (!call.rejection_.ok()) {

@@ -126,7 +126,7 @@ void PlainHttp::BeginJson(const absl::Status& status) {
 
 std::string PlainHttp::ErrorBody(const absl::Status& status) const {
   // The body of etcd's methods stays as etcd sends it.
-  const bool is_own = target.find("/kvd/") != std::string::npos;
+  const bool is_own = ParseTarget(target).path.find("/kvd/") != std::string::npos;
   const std::string error = fmt::format(R"({{"code":{},"message":{}{}}})", status.raw_code(),
                                         QuoteJson(TextForClients(status)),
                                         is_own ? R"(,"details":)" + DetailsAsJson(status) : "");

@@ -7,6 +7,9 @@
 #include <utility>
 
 #include "base/mutex.h"
+#include "base/status.h"
+#include "proto/error_details.h"
+#include "server/api/services/common/in_process_client.h"
 #include "server/api/services/common/responses.h"
 #include "server/api/services/lock/key_watch.h"
 #include "server/kv/range.h"
@@ -32,8 +35,22 @@ namespace {
 // The memory used by an Observe stream and its watch, excluding copies of the name.
 constexpr size_t kObserverBytes = 3 << 10;
 
-absl::Status NoLeaderKey() { return absl::UnknownError("\"leader\" field must be provided"); }
-absl::Status NotLeader() { return absl::UnknownError("election: not leader"); }
+// etcd sends these errors with the code Unknown, so only the details can say what happened.
+absl::Status Rejection(ErrorDetails::Reason reason, std::string_view text) {
+  return WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, WithReason(reason, UnknownError(text)));
+}
+absl::Status NoLeaderKey() {
+  return Rejection(ErrorDetails::REASON_INVALID_REQUEST, "\"leader\" field must be provided");
+}
+absl::Status NotLeader() {
+  return Rejection(ErrorDetails::REASON_LOCK_LOST, "election: not leader");
+}
+absl::Status NoLeader() { return Rejection(ErrorDetails::REASON_NOT_FOUND, "election: no leader"); }
+
+// Gives the error of an inner call the details that a direct call would have had.
+absl::Status WithOriginalDetails(const absl::Status& error) {
+  return WithDetails(error, DetailsOf(WithOriginalCode(error)));
+}
 
 TxnRequest IfStillLeader(const LeaderKey& leader) {
   return IfCreatedAt(leader.key(), leader.rev());
@@ -68,7 +85,7 @@ class ElectionService::Observer final : public WaitingCall,
     if (ended()) return;
     parts_.inner.Range(call_, OldestUnder(prefix_))
         .Start([self = shared_from_this()](absl::StatusOr<RangeResponse> response) {
-          if (!response.ok()) return self->EndEarly();
+          if (!response.ok()) return self->EndEarly(response.status());
           self->OnLookedUp(*std::move(response));
         });
   }
@@ -110,7 +127,7 @@ class ElectionService::Observer final : public WaitingCall,
   }
   void OnLost(absl::Status why) override {
     // `why` is OK if the watch fell behind a compaction, in which case the stream starts over.
-    if (!why.ok()) return EndEarly();
+    if (!why.ok()) return EndEarly(why);
     LookUp();
   }
 
@@ -120,7 +137,9 @@ class ElectionService::Observer final : public WaitingCall,
     return writer_ == nullptr;
   }
 
-  void EndEarly() { End(absl::UnknownError("election: observe closed early")); }
+  void EndEarly(const absl::Status& cause) {
+    End(Rejection(ReasonOf(WithOriginalCode(cause)), "election: observe closed early"));
+  }
 
   void OnLookedUp(RangeResponse response) {
     const auto seen = response.header().revision();
@@ -236,15 +255,16 @@ Task<ProclaimResponse> ElectionService::Proclaim(const Call& call, ProclaimReque
   put.set_key(leader.key());
   put.set_value(std::move(*request.mutable_value()));
   put.set_lease(lease);
-  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await parts_.inner.Txn(call, std::move(txn)));
-  if (!response.succeeded()) co_return NotLeader();
-  co_return WithHeaderOf<ProclaimResponse>(response);
+  const auto response = co_await parts_.inner.Txn(call, std::move(txn));
+  if (!response.ok()) co_return WithOriginalDetails(response.status());
+  if (!response->succeeded()) co_return NotLeader();
+  co_return WithHeaderOf<ProclaimResponse>(*response);
 }
 
 Task<LeaderResponse> ElectionService::Leader(const Call& call, LeaderRequest request) {
   etcdserverpb::RangeRequest range = OldestUnder(PrefixOf(request.name()));
   CO_ASSIGN_OR_RETURN(const auto oldest, co_await parts_.inner.Range(call, std::move(range)));
-  if (oldest.kvs().empty()) co_return absl::UnknownError("election: no leader");
+  if (oldest.kvs().empty()) co_return NoLeader();
   auto response = WithHeaderOf<LeaderResponse>(oldest);
   *response.mutable_kv() = oldest.kvs(0);
   co_return response;
@@ -262,8 +282,9 @@ Task<ResignResponse> ElectionService::Resign(const Call& call, ResignRequest req
   if (!request.has_leader()) co_return NoLeaderKey();
   TxnRequest txn = IfStillLeader(request.leader());
   txn.add_success()->mutable_request_delete_range()->set_key(request.leader().key());
-  CO_ASSIGN_OR_RETURN(const TxnResponse response, co_await parts_.inner.Txn(call, std::move(txn)));
-  co_return WithHeaderOf<ResignResponse>(response);
+  const auto response = co_await parts_.inner.Txn(call, std::move(txn));
+  if (!response.ok()) co_return WithOriginalDetails(response.status());
+  co_return WithHeaderOf<ResignResponse>(*response);
 }
 
 }  // namespace kv::api

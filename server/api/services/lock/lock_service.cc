@@ -2,6 +2,8 @@
 
 #include <utility>
 
+#include "proto/error_details.h"
+#include "server/api/services/common/in_process_client.h"
 #include "server/api/services/common/responses.h"
 
 namespace kv::api {
@@ -32,8 +34,12 @@ void LockService::Lock(const Call& call, LockRequest request, Writer<LockRespons
 Task<UnlockResponse> LockService::Unlock(const Call& call, UnlockRequest request) {
   DeleteRangeRequest deletion;
   deletion.set_key(std::move(*request.mutable_key()));
-  CO_ASSIGN_OR_RETURN(const auto deleted, co_await parts_.inner.Delete(call, std::move(deletion)));
-  co_return WithHeaderOf<UnlockResponse>(deleted);
+  const auto deleted = co_await parts_.inner.Delete(call, std::move(deletion));
+  if (!deleted.ok()) {
+    // etcd's code for every failure is Unknown, but the outcome is that of the deletion.
+    co_return WithDetails(deleted.status(), DetailsOf(WithOriginalCode(deleted.status())));
+  }
+  co_return WithHeaderOf<UnlockResponse>(*deleted);
 }
 
 }  // namespace kv::api

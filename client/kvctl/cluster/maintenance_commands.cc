@@ -9,6 +9,7 @@
 #include "client/kvctl/cluster/commands.h"
 #include "client/kvctl/remote/session.h"
 #include "client/kvctl/remote/survey.h"
+#include "proto/error_details.h"
 #include "proto/etcd/errors.h"
 
 namespace kv::kvctl {
@@ -153,8 +154,14 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
                               member.name);
   }
   const bool waited = absl::IsDeadlineExceeded(end.status) && !last.awaited().empty();
-  return FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
-                            waited ? "still waiting for " + last.awaited() : Text(end.status));
+  const absl::Status error =
+      FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
+                         waited ? "still waiting for " + last.awaited() : Text(end.status));
+  if (waited) return error;
+  // A member that went away or fell silent may have erased some or all of the values.
+  const bool cut_off = absl::IsUnavailable(end.status) || absl::IsDeadlineExceeded(end.status);
+  return cut_off ? WithOutcome(ErrorDetails::OUTCOME_UNKNOWN, error)
+                 : WithTagsOf(end.status, error);
 }
 
 Outcome EraseValues(const Arguments& arguments) {

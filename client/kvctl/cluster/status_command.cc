@@ -311,6 +311,9 @@ Outcome ShowClusterStatus(const Arguments& arguments) {
 Outcome ShowEvents(const Arguments& arguments) {
   ASSIGN_OR_RETURN(const Session session, Session::OpenForReport(arguments));
   ASSIGN_OR_RETURN(const ClusterSurvey cluster, SurveyCluster(session));
+  if (!cluster.any_status && absl::IsUnimplemented(cluster.diagnosis.status())) {
+    return Fail(kBadConnection, Message(cluster.diagnosis.status()));  // No process serves clients.
+  }
   ASSIGN_OR_RETURN(const auto status, cluster.diagnosis);
   for (const kvd::v1::MemberStatus& member : status.members()) {
     if (member.role() != kvd::v1::MemberStatus::DOWN) continue;

@@ -241,9 +241,10 @@ Outcome CreateUserWithRoles(const UserAddArguments& arguments,
     text += fmt::format("Role {} grants access to the cluster's load statistics\n", kObserverRole);
   }
   if (!status.ok()) {
-    return Fail(kError, fmt::format("the user {0} was created, but may lack its roles: {1}; run "
-                                    "`{2} user delete {0}`, and try again",
-                                    ShellQuoted(name), Text(status), session.command_line()));
+    return Fail(ExitCodeOf(status),
+                fmt::format("the user {0} was created, but may lack its roles: {1}; run "
+                            "`{2} user delete {0}`, and try again",
+                            ShellQuoted(name), Text(status), session.command_line()));
   }
   Print(*Show(change(user.response, text), session.style()));
   return kOk;

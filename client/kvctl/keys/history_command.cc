@@ -180,11 +180,14 @@ absl::Status AddChanges(const Session& session, const std::string& key, int64_t 
     silent_periods = 0;
   }
   if (silent_periods.load() * kProgressRequestInterval > timeout) {
-    return UnknownError(
+    return Unavailable(
         "the history is incomplete: no response for {}; try a longer --command-timeout",
         GoDuration(timeout));
   }
-  return Reworded(watcher.status(), "the history is incomplete: " + Text(watcher.status()));
+  const std::string text = "the history is incomplete: " + Text(watcher.status());
+  // A lost connection has no details, so its status code has to choose the exit code.
+  if (absl::IsUnavailable(watcher.status())) return Unavailable(text);
+  return Reworded(watcher.status(), text);
 }
 
 Outcome ShowHistory(const HistoryArguments& arguments) {

@@ -416,7 +416,10 @@ class Import {
     if (line > 0 && !options_.progress_path.empty()) {
       text += fmt::format("; run the same command again to continue from line {}", saved_line_ + 1);
     }
-    return Fail(code_, text);
+    const bool in_doubt = std::ranges::any_of(unacknowledged_keys_, [this](const auto& key) {
+      return unknown_outcome_lines_.contains(std::hash<std::string>()(key));
+    });
+    return Fail(code_ == kBadConnection && in_doubt ? kOutcomeUnknown : code_, text);
   }
 
   void Report() const {

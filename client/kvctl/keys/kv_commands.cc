@@ -174,7 +174,7 @@ Outcome CompactHistory(const CompactionArguments& arguments) {
   const std::string& text = arguments.rest[0];
   const auto revision = ParseNumber<int64_t>(text);
   if (!revision) {
-    return Fail(kError, fmt::format("bad revision \"{}\"; expected an integer", text));
+    return Fail(ParseErrorCode(), fmt::format("bad revision \"{}\"; expected an integer", text));
   }
   ASSIGN_OR_RETURN(Session session, Session::Open(arguments));
   RETURN_IF_ERROR(session.ConfirmForCluster(

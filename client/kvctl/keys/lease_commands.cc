@@ -184,7 +184,7 @@ int RenewUntilGone(const Session& session, int64_t id) {
   client::LeaseKeeper keeper(session.rpc(), id, {.call = session.call_options(), .renewed = print});
   const absl::Status end = keeper.Wait();
   if (!renewed && end.code() != absl::StatusCode::kNotFound) {
-    return Fail(kBadConnection, Text(end));
+    return Fail(ExitCodeOf(end, kBadConnection), Text(end));
   }
   if (session.style().format == Format::kSimple) {
     Print(fmt::format("lease {:016x} expired or revoked.\n", id));
@@ -204,7 +204,8 @@ Outcome KeepLeaseAlive(const KeepAliveArguments& arguments) {
   auto answer = client::RenewLease(session.rpc(), id, session.call_options());
   if (!answer.ok()) return Fail(ExitCodeOf(answer.status, kBadConnection), ErrorText(answer));
   if (answer.response.ttl() <= 0) {
-    return Fail(kBadConnection, api::Error::kLeaseNotFound.text);
+    const Exit code = Quirks().etcd_exit_codes ? kBadConnection : kError;
+    return Fail(code, api::Error::kLeaseNotFound.text);
   }
   Print(*Show(answer.response, session.style()));
   return kOk;

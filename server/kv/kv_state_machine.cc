@@ -266,8 +266,11 @@ absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::Open(
                    StateMetadata::Read(map->Latest(), options.max_cluster_version));
   // The version in the STATE file can be too low after OpenSnapshot or a manual edit, so raise it.
   RETURN_IF_ERROR(directory.RaiseClusterVersion(metadata.cluster_version));
-  return std::unique_ptr<KvStateMachine>(new KvStateMachine(
+  std::unique_ptr<KvStateMachine> machine(new KvStateMachine(
       std::move(options), std::move(directory), std::move(map), std::move(metadata)));
+  // A read that fails here only fails this start. In Apply, it would count as corruption.
+  if (!machine->options_.read_only) RETURN_IF_ERROR(machine->LoadSessions());
+  return machine;
 }
 
 absl::StatusOr<std::unique_ptr<KvStateMachine>> KvStateMachine::OpenPlaceholder(
@@ -336,6 +339,13 @@ absl::Status KvStateMachine::DryRun(std::string_view bytes) {
   return batch.status();
 }
 
+absl::Status KvStateMachine::LoadSessions() {
+  ASSIGN_OR_RETURN(SessionTable loaded,
+                   SessionTable::Load(mvcc()->Latest(), options_.session_limits));
+  sessions_ = std::make_unique<SessionTable>(std::move(loaded));
+  return absl::OkStatus();
+}
+
 void KvStateMachine::RollBackPending(std::shared_ptr<const Users> users,
                                      std::shared_ptr<const TokenExpiries> token_expiries) {
   sessions_.reset();
@@ -347,12 +357,7 @@ void KvStateMachine::RollBackPending(std::shared_ptr<const Users> users,
 std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   if (health() == raft::Health::kStalled) return {};
   const std::shared_ptr<Mvcc> map = mvcc();
-  if (!sessions_) {
-    absl::StatusOr<SessionTable> loaded =
-        SessionTable::Load(map->Latest(), options_.session_limits);
-    if (!Require(loaded.status())) return {};
-    sessions_ = std::make_unique<SessionTable>(*std::move(loaded));
-  }
+  if (!sessions_ && !Require(LoadSessions())) return {};
   const AppliedState state = map->applied_state();
   Position applied = state.applied;
   uint64_t digest = state.digest;

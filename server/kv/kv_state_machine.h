@@ -113,6 +113,7 @@ class KvStateMachine final : public StateMachine {
   Reply ExecuteOnce(Batch& batch, const CommandView& command, const Committed& committed,
                     std::vector<LeaseChange>& lease_changes);
   absl::Status Authorize(const Batch& batch, const CommandView& command) const;
+  absl::Status LoadSessions();
   Reply ExecuteUsers(Batch& batch, const CommandView& command);
   Reply ExecuteTokens(Batch& batch, const CommandView& command);
   Reply ExecuteStateCheck(Batch& batch, const CommandView& command, Index index);

@@ -332,7 +332,7 @@ def test_a_tree_import_never_overwrites_a_concurrent_change(store, key):
         store.kvctl("put", key, "theirs")
         terminal.type("y\n")
         assert terminal.finish().code == 9
-        assert re.search(f'"{key}" was modified concurrently.*nothing was imported', terminal.text)
+        assert re.search(f'nothing was imported.*"{key}" was modified concurrently', terminal.text)
     assert store.texts() == {"/app/changed": "old", "/app/extra": "old", key: "theirs"}
 
 
@@ -369,7 +369,7 @@ def test_a_tree_import_that_exceeds_a_quota_says_what_it_applied():
         store = Store(cluster.start())
         store.kvctl("quota", "set", "/app/", "--keys=150")
         error = store.tree(numbered(200), code=1).stderr
-        assert "128 of 200 changes" in error and "nothing was" not in error
+        assert re.search("128 of 200 changes.*the last error: .*quota", error) and "nothing was imported" not in error
 
 
 def test_a_large_tree_says_beforehand_that_it_is_not_atomic(store):
@@ -492,6 +492,6 @@ def test_a_preview_needs_no_write_permission_and_spares_the_write_rate():
         store.client.enable()
         reader, writer = "--user=reader:reader-password", "--user=writer:writer-password"
         assert "not be atomic" in store.tree(numbered(129), reader, "--dry-run").stderr
-        assert re.search("permission denied.*nothing was imported", store.tree("a: 1", reader, code=1).stderr)
+        assert re.search("nothing was imported.*permission denied", store.tree("a: 1", reader, code=1).stderr)
         store.tree(numbered(128), writer, "--dry-run")
         assert "128 added" in store.tree(numbered(128), writer, "--timeout=20s").stdout

@@ -223,7 +223,7 @@ def test_put_with_a_ttl_leaves_a_lease_only_if_it_succeeds(new_cluster):
         ("v --ttl=600 --ignore-lease", 128),
         ("v --ttl=600 -w table", 4),
         ("v --ttl=99999999999", 1),
-        ("--ttl=600 --ignore-value", 1),  # The put fails, because the key does not exist.
+        ("--ttl=600 --ignore-value", 8),  # The put fails, because the key does not exist.
     ):
         assert cluster.kvctl("put", "k", *flags.split(), check=False).returncode == code, flags
     assert cluster.kvctl("lease", "list").stdout == "found 0 leases\n"

@@ -296,14 +296,21 @@ void Run::LiftAlarms() {
 // an election timeout later if the leader is new.
 void Run::CheckLeasesEnd() {
   constexpr Time kLongest = 20 * kSecond;
-  cluster_.Await(
-      "every lease to end",
-      [this] {
-        StartFallen();
-        Host* leader = cluster_.Leader();
-        return leader != nullptr && leader->store().mvcc()->lease_count() == 0;
-      },
-      kLongest + kLongest / 100 + 10 * cluster_.election_timeout() + 10 * kSecond);
+  // Each new leader restarts the countdown, and leadership may still climb through the priorities.
+  size_t restarts_left = cluster_.hosts().size();
+  Host* timed = cluster_.Leader();
+  for (bool ended = false; !ended; --restarts_left) {
+    cluster_.Await(
+        "every lease to end",
+        [&] {
+          StartFallen();
+          Host* leader = cluster_.Leader();
+          if (leader == nullptr) return false;
+          ended = leader->store().mvcc()->lease_count() == 0;
+          return ended || (restarts_left > 0 && std::exchange(timed, leader) != leader);
+        },
+        kLongest + kLongest / 100 + 10 * cluster_.election_timeout() + 10 * kSecond);
+  }
 }
 
 void Run::CheckWatchers(const Model& model) {

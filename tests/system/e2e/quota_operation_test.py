@@ -219,7 +219,7 @@ def test_a_revert_that_meets_a_hidden_quota_advises_no_compaction(new_cluster):
     ):
         cluster.kvctl(*command.split())
     error = cluster.kvctl(*revert, check=False).stderr
-    assert re.search("quota exceeded.*raise that limit.*incomplete. Do not compact", error)
+    assert re.search("quota exceeded.*once it fits.*incomplete. Do not compact", error)
     assert error.count("compact") == 1
     cluster.kvctl("quota", "set", "/", "--bytes=1MB", "--user=root:root")
     assert "Reverted 63 keys" in cluster.kvctl(*revert).stdout
@@ -233,7 +233,7 @@ def test_a_revert_in_a_full_store_warns_against_a_compaction(new_cluster):
     member.stop()
     member.start("--quota-backend-bytes=1")
     await_condition("a full store", lambda: "space exceeded" in cluster.kvctl("put", "k", "v", check=False).stderr)
-    assert re.search("space exceeded; raise that limit.*Do not compact", cluster.kvctl(*revert, check=False).stderr)
+    assert re.search("space exceeded.*once it fits.*Do not compact", cluster.kvctl(*revert, check=False).stderr)
     member.stop()
     member.start()
     await_condition("the end of the alarm", lambda: cluster.kvctl("alarm", "disarm", check=False).returncode == 0)

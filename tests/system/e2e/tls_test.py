@@ -192,9 +192,10 @@ def test_revoking_a_certificate_ends_its_connections_also_if_the_list_has_expire
     shutil.copy(node.ca.revoke(stolen, dates=PAST), node.ca.folder / "der")
     node.member.await_log("closed connection from client 127.0.0.1: its certificate has been revoked")
     node.member.await_log("the revocation list .* expired at 2021")
+    # The open connection goes first, because Python 3.15 reports a failed TLS write again on the next socket.
+    assert honest.call(*PUT)
     with pytest.raises(OSError):
         thief.call(*PUT)
-    assert honest.call(*PUT)
     assert node.put(node.client).stdout == "OK\n"
 
 
@@ -210,9 +211,9 @@ def test_removing_a_ca_ends_its_connections_but_renewing_it_does_not(node, stack
     assert dropped.call(*PUT)
     node.ca.openssl("x509", "-in", node.ca.cert, "-key", node.ca.own.key, "-days", "90", "-out", trusted)
     node.member.await_log("closed connection from client 127.0.0.1: its certificate is not signed by a trusted")
+    assert kept.call(*PUT)
     with pytest.raises(OSError):
         dropped.call(*PUT)
-    assert kept.call(*PUT)
 
 
 def test_expiry_stops_new_connections_but_only_revocation_closes_open_ones(node, stack):

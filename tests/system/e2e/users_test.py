@@ -35,6 +35,7 @@ OPEN = {"Authenticate", "AuthStatus", "Check", "ServerReflectionInfo", "Health/W
 FOR_ANY_USER = {"LeaseGrant", "MemberList", "Status", "NodeStatus", "ClusterStatus", "Children", "Leases", "Locks"}
 FOR_ANY_USER.add("LeaseLeases")  # lease_owners_test.py checks what it leaves out.
 FOR_ANY_USER.add("Search")  # browse_test.py checks what it leaves out.
+FOR_ANY_USER |= {"GrantLease", "OpenSession"}  # Both users here may write some keys.
 FOR_ANY_USER.add("List")  # It shows a user only the quotas of its own prefixes.
 # Requests for the key k or the lease 7, which holds it. A method without a row gets an empty
 # request, and must be refused to all but root.
@@ -47,6 +48,9 @@ BY_KEYS = {
     **dict.fromkeys(("Scan", "DeletePrefix"), {"prefix": "k?"}),
     "PutWithTtl": {"key": "k", "ttl_seconds": 1000},
     "GetTtl": {"key": "k"},
+    "Increment": {"key": "k-count"},
+    "KV/Lock": {"name": "k", "lease_id": 7},
+    **dict.fromkeys(("RenewLease", "RevokeLease"), {"lease_id": 7}),
     "BatchGet": {"keys": ["k"]},
     "Batch": {"writes": [{"put": {"key": "k"}}]},
     "KV/Watch": {"key": "k"},
@@ -58,6 +62,7 @@ BY_KEYS = {
 OTHER_REQUESTS = {
     "Alarm": {"action": "DEACTIVATE"},
     "LeaseGrant": {"TTL": 1000},
+    "GrantLease": {"ttl_seconds": 1000},
     "UserGet": {"name": "root"},
     "UserAdd": {"name": "root", "password": "x"},
 }
@@ -241,7 +246,7 @@ def test_every_method_for_every_role_login_member_and_alarm(new_cluster, with_jw
 
 def check_method(prepared, root, alarm, user, client, path):
     """`prepared` is the alarm for which the cluster is prepared, or None. Returns its next value."""
-    name = path.rpartition("." if path.endswith(("Health/Watch", "KV/Watch")) else "/")[2]
+    name = path.rpartition("." if path.endswith(("Health/Watch", "KV/Watch", "KV/Lock")) else "/")[2]
     refused = (
         name not in OPEN
         and {
@@ -271,7 +276,7 @@ def check_method(prepared, root, alarm, user, client, path):
         assert answer not in (ANONYMOUS, INVALID, DENIED), where
     elif not (client.member.name == "learner" and answer == "etcdserver: rpc not supported for learner"):
         assert answer == ("election: observe closed early" if (name, user) == ("Observe", "other") else refused), where
-    return None if name == "LeaseRevoke" and not refused else alarm
+    return None if name in ("LeaseRevoke", "RevokeLease") and not refused else alarm
 
 
 def leader_id(root):

@@ -140,9 +140,10 @@ void MaintenanceService::Status(const Call&, etcdserverpb::StatusRequest,
     response.add_errors(fmt::format("slow disk: {}", hang->text));
   }
   const bool is_stalled = parts_.store.health() == raft::Health::kStalled;
-  if (replica.core.repair)
+  if (replica.core.repair) {
     response.add_errors(is_stalled ? "damaged disk; the member cannot apply its log"
                                    : "disk corruption");
+  }
   const std::shared_ptr<const MaintenanceState> maintenance = parts_.store.maintenance();
   for (const RaisedAlarm& alarm : maintenance->alarms()) response.add_errors(AlarmText(alarm));
   response.set_dbsizeinuse(bytes);  // There is nothing that a defragmentation would free.

@@ -144,6 +144,7 @@ def test_a_listed_member_that_loses_its_identity_prints_the_commands(new_cluster
     await_sound(cluster)
 
 
+@pytest.mark.no_sanitizers  # Their suppressions need symbols, which a deleted program lacks.
 def test_a_member_restarts_itself_after_its_program_was_replaced(new_cluster):
     cluster = new_cluster()
     original, cluster.program = cluster.program, cluster.folder / "kvd"

@@ -155,6 +155,18 @@ AppliedRevisions RevisionsFor(ApplyListener* listener, Revision before, const Ba
   return revisions;
 }
 
+void CheckFollows(const Entry& entry, Position applied) {
+  KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
+           fmt::format("entry {} of term {} does not follow {} of term {}", entry.index, entry.term,
+                       applied.index, applied.term));
+}
+
+// Prefetches the keys of a group of commands when `next` is the first of that group.
+void PrefetchNextCommands(Batch& batch, std::span<const Committed> run, size_t next) {
+  if (next % kPrefetchedCommands != 0 || next + 1 >= run.size()) return;
+  PrefetchCachedKeys(batch, run.subspan(next, std::min(kPrefetchedCommands, run.size() - next)));
+}
+
 Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::CompactionRequest>(command));
   if (request.revision() <= batch.compacted()) return CompactedError();
@@ -379,15 +391,11 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
-    if (i % kPrefetchedCommands == 0 && i + 1 < run.size()) {
-      PrefetchCachedKeys(batch, run.subspan(i, std::min(kPrefetchedCommands, run.size() - i)));
-    }
+    PrefetchNextCommands(batch, run, i);
     const Committed& committed = run[i];
     const Entry& entry = *committed.entry;
     if (batch.cost() > kSmallBatchCost && NeedsNewBatch(entry)) break;
-    KV_CHECK(entry.index == applied.index + 1 && entry.term >= applied.term,
-             fmt::format("entry {} of term {} does not follow {} of term {}", entry.index,
-                         entry.term, applied.index, applied.term));
+    CheckFollows(entry, applied);
     store_.applying_.store(entry.index, std::memory_order_relaxed);
     Reply reply = ApplyEntry(batch, committed, lease_changes);
     if (!batch.status().ok()) {

@@ -57,10 +57,9 @@ class CommandWork {
         ErrorDetails::REASON_TOO_MUCH_WORK,
         ResourceExhausted(
             "deleting these keys needs more than {} bytes of memory (the per-request limit); "
-            "nothing "
-            "was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
+            "nothing was changed; delete them in parts, for example with \"kvctl del --in-parts\"",
             *limits_->deletion_bytes),
-        *limits_->deletion_bytes);
+        limits_->deletion_bytes);
   }
   absl::Status KeepValue(const KeyRecord& record) {
     kept_bytes_ += record.value_bytes();

@@ -154,7 +154,7 @@ absl::StatusOr<kvd::v1::EraseResponse> EraseAt(const MemberSurvey& member, absl:
                               member.name);
   }
   const bool waited = absl::IsDeadlineExceeded(end.status) && !last.awaited().empty();
-  const absl::Status error =
+  absl::Status error =
       FailedPrecondition("the erasure is incomplete: {}: {}", member.name,
                          waited ? "still waiting for " + last.awaited() : Text(end.status));
   if (waited) return error;

@@ -16,16 +16,16 @@ from kvdtest.users import READWRITE, WRITE, Client
 
 def test_the_leader_and_a_follower_send_the_same_details(new_cluster):
     cluster = new_cluster(3, ["--bcrypt-cost=4", "--max-request-bytes=65536", "--max-txn-ops=4"]).start()
-    stranger = Client(cluster.leader())
-    stranger.add_user("ann", (READWRITE, "a/", "a0"), (WRITE, "q/", "q0"))
+    anonymous = Client(cluster.leader())
+    anonymous.add_user("ann", (READWRITE, "a/", "a0"), (WRITE, "q/", "q0"))
     long_key = "a/" + "k" * 16_000
     for _ in range(3):
-        revision = stranger.do(KV + "Put", key=long_key).revision
-    stranger.do("KV/Compact", revision=revision)
+        revision = anonymous.do(KV + "Put", key=long_key).revision
+    anonymous.do("KV/Compact", revision=revision)
     cluster.kvctl("quota", "set", "q/", "--keys=1")
-    stranger.do(KV + "Put", key="q/1")
-    root = stranger.enable()
-    ann = stranger.login("ann")
+    anonymous.do(KV + "Put", key="q/1")
+    root = anonymous.enable()
+    ann = anonymous.login("ann")
     conditions = [{"key": "a/none"}, {"key": long_key, "mod_revision": 1}]
     _, fence = acquire(ann, "a/lock")
     lost = {"key": fence.key, "token": fence.token - 1, "cluster_id": fence.cluster_id}
@@ -33,9 +33,9 @@ def test_the_leader_and_a_follower_send_the_same_details(new_cluster):
     skipped, used = next(ids), next(ids)
     ann.do(KV + "Increment", key="a/counter")
     cases = [
-        (stranger, KV + "Get", {"key": "a/"}, rejected("CREDENTIALS_MISSING")),
+        (anonymous, KV + "Get", {"key": "a/"}, rejected("CREDENTIALS_MISSING")),
         (Client(None, "wrong"), "KV/Put", {"key": "a/"}, rejected("TOKEN_INVALID")),
-        (stranger, KV + "Authenticate", {"user": "ann"}, rejected("CREDENTIALS_REJECTED")),
+        (anonymous, KV + "Authenticate", {"user": "ann"}, rejected("CREDENTIALS_REJECTED")),
         (ann, KV + "Put", {"key": "b"}, rejected("PERMISSION_DENIED")),
         (ann, KV + "Put", {}, rejected("INVALID_REQUEST")),
         (ann, KV + "Get", {"key": "a/none"}, rejected("KEY_NOT_FOUND")),
@@ -65,7 +65,7 @@ def test_the_leader_and_a_follower_send_the_same_details(new_cluster):
         (ann, KV + "Increment", {"key": long_key, "write_id": used}, final("NOT_A_NUMBER")),
         (ann, KV + "Put", {"key": "a/", "write_id": skipped}, rejected("SEQUENCE_TOO_OLD")),
         (root, KV + "Put", {"key": "a/", "write_id": used}, rejected("SESSION_EXPIRED")),
-        (stranger, KV + "OpenSession", {}, rejected("CREDENTIALS_MISSING")),
+        (anonymous, KV + "OpenSession", {}, rejected("CREDENTIALS_MISSING")),
         (ann, KV + "GrantLease", {}, rejected("INVALID_REQUEST")),
         (ann, KV + "RenewLease", {"lease_id": 7}, rejected("LEASE_NOT_FOUND")),
         (ann, KV + "RevokeLease", {}, rejected("INVALID_REQUEST")),

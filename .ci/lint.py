@@ -43,6 +43,8 @@ def checkout_files() -> list[Path]:
 
 
 def language(path: Path) -> str | None:
+    if path.match("*_pb2*.py*"):  # protoc writes these.
+        return None
     if path.suffix in LANGUAGES:
         return LANGUAGES[path.suffix]
     with path.open("rb") as file:

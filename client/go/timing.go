@@ -1,0 +1,43 @@
+package kvd
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+const (
+	firstPause = 20 * time.Millisecond
+	maxPause   = time.Second
+)
+
+// A backoff produces random pauses with a maximum that doubles. The zero value starts at firstPause.
+type backoff struct{ limit time.Duration }
+
+func (b *backoff) next() time.Duration {
+	b.limit = min(max(2*b.limit, firstPause), maxPause)
+	return rand.N(b.limit)
+}
+
+// sleep returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// withIdleTimeout is like context.WithTimeout, but the time starts over at each call of restart.
+func withIdleTimeout(parent context.Context, d time.Duration) (ctx context.Context, restart, stop func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	timer := time.AfterFunc(d, func() { cancel(context.DeadlineExceeded) })
+	return ctx, func() { timer.Reset(d) }, func() { timer.Stop(); cancel(nil) }
+}
+
+// either returns a child of parent that also ends when other does, with the same cause.
+func either(parent, other context.Context) (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
+	return ctx, func(cause error) { stop(); cancel(cause) }
+}

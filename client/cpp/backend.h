@@ -4,6 +4,8 @@
 #include <kvd/client.h>
 
 #include <atomic>
+#include <chrono>
+#include <optional>
 
 #include "client/cpp/rpc_client.h"
 
@@ -17,11 +19,15 @@ struct Backend {
   // Sends a request and waits for the response. If a failed write may have taken effect,
   // kvd::OutcomeUnknown is true for the returned error.
   template <typename Request, typename Response>
-  absl::StatusOr<Response> Call(const Method<Request, Response>& method,
-                                const Request& request) const {
-    CallResult<Response> answer = rpc->CallAndWait(method, request, call);
+  absl::StatusOr<Response> Call(const Method<Request, Response>& method, const Request& request,
+                                const std::optional<CallOptions>& options = std::nullopt) const {
+    CallResult<Response> answer = rpc->CallAndWait(method, request, options.value_or(call));
     if (!answer.ok()) return ErrorOf(answer.status, answer.outcome, answer.endpoint);
-    *cluster_id = answer.response.header().cluster_id();
+    if constexpr (requires { answer.response.header(); }) {
+      *cluster_id = answer.response.header().cluster_id();
+    } else if (answer.response.cluster_id() != 0) {
+      *cluster_id = answer.response.cluster_id();
+    }
     return std::move(answer.response);
   }
   static absl::Status ErrorOf(const absl::Status& error, WriteOutcome outcome,
@@ -41,6 +47,9 @@ struct Backend {
   // from that cluster. This lets it detect a restore from backup, which changes the ID, even if the
   // restore happened before the watch connected.
   std::unique_ptr<std::atomic<uint64_t>> cluster_id = std::make_unique<std::atomic<uint64_t>>(0);
+  // After the cluster has refused a session, writes don't ask for another one before this time.
+  using Time = std::chrono::steady_clock::time_point;
+  std::unique_ptr<std::atomic<Time>> ask_for_session_at = std::make_unique<std::atomic<Time>>();
 };
 
 template <typename Request = pb::RangeRequest>
@@ -51,7 +60,7 @@ Request RequestFor(const kvd::KeyRange& range) {
   return request;
 }
 pb::TxnRequest ToProto(const kvd::Txn& txn);
-kvd::KeyValue FromProto(const mvccpb::KeyValue& kv);
+kvd::KeyValue FromProto(mvccpb::KeyValue kv);
 // Returns a request for a lock's oldest key, which belongs to the client that holds the lock. The
 // count in the response includes the keys of waiting clients.
 pb::RangeRequest LockHolderRequest(const std::string& name);

@@ -6,17 +6,17 @@
 
 #include "base/file.h"
 #include "base/status.h"
-#include "base/status_tag.h"
 #include "base/text.h"
 #include "client/cpp/backend.h"
 #include "client/cpp/range_reader.h"
 #include "client/cpp/watcher.h"
-#include "proto/etcd/errors.h"
 
 namespace kv::client {
 namespace {
 
-constexpr StatusTag kOutcomeUnknownTag{"kvd/outcome-unknown"};
+// These two limits decide how soon a hung member is left, however long the timeout is.
+constexpr absl::Duration kFirstAttemptTimeout = absl::Seconds(2);
+constexpr absl::Duration kConnectTimeout = absl::Seconds(3);
 
 pb::RequestOp OpToProto(const kvd::Op& op) {
   pb::RequestOp request;
@@ -69,9 +69,9 @@ pb::TxnRequest ToProto(const kvd::Txn& txn) {
   return request;
 }
 
-kvd::KeyValue FromProto(const mvccpb::KeyValue& kv) {
-  return {.key = kv.key(),
-          .value = kv.value(),
+kvd::KeyValue FromProto(mvccpb::KeyValue kv) {
+  return {.key = std::move(*kv.mutable_key()),
+          .value = std::move(*kv.mutable_value()),
           .create_revision = kv.create_revision(),
           .mod_revision = kv.mod_revision(),
           .version = kv.version(),
@@ -82,16 +82,6 @@ kvd::Client Backend::ToClient() && {
   kvd::Client client;
   client.backend_ = std::make_shared<Backend>(std::move(*this));
   return client;
-}
-
-absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
-                              const std::string& endpoint) {
-  const bool outcome_unknown = outcome != WriteOutcome::kNotDone;
-  const bool endpoint_timed_out = !endpoint.empty() && absl::IsDeadlineExceeded(error);
-  if (!outcome_unknown && !endpoint_timed_out) return error;
-  absl::Status annotated = Annotate(error, "{} (at {}{})", Message(error), endpoint,
-                                    outcome_unknown ? "; the write may have been applied" : "");
-  return outcome_unknown ? kOutcomeUnknownTag.AddTo(annotated) : annotated;
 }
 
 absl::Status Backend::Watch(pb::WatchCreateRequest request, const std::stop_token& stop,
@@ -140,15 +130,6 @@ Op Op::Put(std::string key, std::string value, int64_t lease) {
 }
 Op Op::Delete(KeyRange range) { return {kDelete, std::move(range)}; }
 
-bool OutcomeUnknown(const absl::Status& error) {
-  return kv::client::kOutcomeUnknownTag.IsOn(error);
-}
-
-bool IsCompacted(const absl::Status& error) {
-  return kv::Message(error).starts_with(kv::api::Error::kCompacted.text) ||
-         kv::client::ClusterIdGuard::IsMismatch(error);
-}
-
 absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   if (options.endpoints.empty()) return absl::InvalidArgumentError("no endpoints specified");
   if (options.timeout <= absl::ZeroDuration()) {
@@ -164,8 +145,10 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.cert_file = options.cert_file;
   rpc.key_file = options.key_file;
   rpc.wait_for_ready = true;
+  rpc.reconnects = true;
   // This limits the time spent connecting to all endpoints together.
-  rpc.dial_timeout = std::min(options.timeout, absl::Seconds(30));
+  rpc.dial_timeout =
+      std::min(options.timeout, kv::client::kConnectTimeout * std::ssize(rpc.endpoints));
   rpc.send_bytes_max = INT_MAX;  // Leave it to the server to limit the request size.
   for (const auto& [path, pem] :
        {std::tie(options.ca_file, rpc.ca_pem), std::tie(options.cert_file, rpc.cert_pem),
@@ -176,7 +159,8 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
     rpc.tls = true;
   }
   RETURN_IF_ERROR(kv::client::RpcClient::Check(rpc));
-  const auto call = kv::client::SplitTimeout(options.timeout, rpc.endpoints.size());
+  auto call = kv::client::SplitTimeout(options.timeout, rpc.endpoints.size());
+  call.attempt_timeout = std::min(call.attempt_timeout, kv::client::kFirstAttemptTimeout);
   return kv::client::Backend{std::make_unique<kv::client::RpcClient>(rpc), call}.ToClient();
 }
 
@@ -208,28 +192,9 @@ absl::StatusOr<Client> Client::FromEnvironment() {
 }
 
 absl::StatusOr<std::optional<KeyValue>> Client::Get(const std::string& key) const {
-  ASSIGN_OR_RETURN(const auto found, backend_->Call(kv::client::kRange, RequestFor({key})));
-  return found.kvs().empty() ? std::nullopt : std::optional(FromProto(found.kvs(0)));
-}
-
-absl::StatusOr<Revision> Client::Put(const std::string& key, const std::string& value,
-                                     int64_t lease) const {
-  const pb::RequestOp op = kv::client::OpToProto(Op::Put(key, value, lease));
-  ASSIGN_OR_RETURN(const auto response, backend_->Call(kv::client::kPut, op.request_put()));
-  return response.header().revision();
-}
-
-absl::StatusOr<int64_t> Client::Delete(const KeyRange& range) const {
-  const auto request = RequestFor<pb::DeleteRangeRequest>(range);
-  ASSIGN_OR_RETURN(const auto response, backend_->Call(kv::client::kDeleteRange, request));
-  return response.deleted();
-}
-
-absl::StatusOr<bool> Client::CompareAndSwap(const std::string& key, Revision expected,
-                                            const std::string& value) const {
-  const Txn txn{.when = {Compare::ModRevision(key, expected)}, .then = {Op::Put(key, value)}};
-  ASSIGN_OR_RETURN(const TxnResult result, Commit(txn));
-  return result.succeeded;
+  ASSIGN_OR_RETURN(auto found, backend_->Call(kv::client::kRange, RequestFor({key})));
+  if (found.kvs().empty()) return std::nullopt;
+  return FromProto(std::move(*found.mutable_kvs(0)));
 }
 
 absl::StatusOr<TxnResult> Client::Commit(const Txn& txn) const {

@@ -24,6 +24,9 @@ namespace {
 constexpr auto kRejectionCacheMaxAge = std::chrono::seconds(10);
 // The minimum interval for rereading the TLS files.
 constexpr auto kTlsRereadInterval = std::chrono::milliseconds(100);
+// How long a connection must have served no call before an error replaces it. This is just under
+// the shortest timeout that SplitTimeout gives an attempt.
+constexpr auto kReconnectAfter = std::chrono::milliseconds(900);
 
 // Rewrites endpoint spellings that etcd's client also accepts. Both ":2379" and "[127.0.0.1]:2379"
 // become "127.0.0.1:2379", and the path of a URL is dropped.
@@ -149,7 +152,19 @@ void Endpoint::Refresh() {
                        CheckTlsOptions(now).ok();
   if (renewed) options_ = std::move(now);
   const std::string old_target = std::exchange(hosts_target_, TargetInHostsFile(target_.url));
-  if (!renewed && hosts_target_ == old_target) return;
+  if (renewed || hosts_target_ != old_target) ReplaceChannel();
+}
+
+void Endpoint::Reconnect(const grpc::Channel& failed) {
+  std::lock_guard lock(channel_mutex_);
+  if (channel_.get() != &failed || Clock::now() - last_success_.load() < kReconnectAfter) return;
+  // A channel that is still connecting moves on to the host's next address by itself, whereas a new
+  // one would start over with the first.
+  if (channel_->GetState(/*try_to_connect=*/false) == GRPC_CHANNEL_READY) ReplaceChannel();
+}
+
+void Endpoint::ReplaceChannel() {
+  last_success_ = Clock::now();
   old_channels_.push_back(std::exchange(channel_, OpenChannel(options_, target_, hosts_target_)));
 }
 

@@ -2,8 +2,8 @@
 #pragma once
 
 #include <grpcpp/channel.h>
-#include <grpcpp/generic/generic_stub.h>
 
+#include <atomic>
 #include <chrono>
 #include <memory>
 #include <mutex>
@@ -30,6 +30,11 @@ absl::StatusOr<Target> ParseEndpoint(const std::string& endpoint, bool tls_by_de
 // Rereads a file. Returns `old` if the file is empty, unreadable or a pipe (readable only once).
 std::string Reread(const std::string& path, const std::string& old);
 
+// Returns whether the channel is connected. If it is not, this also starts a connection attempt.
+inline bool IsConnected(grpc::Channel& channel) {
+  return channel.GetState(/*try_to_connect=*/true) == GRPC_CHANNEL_READY;
+}
+
 // Thread-safe.
 class Endpoint {
  public:
@@ -38,9 +43,15 @@ class Endpoint {
   const std::string& name() const { return name_; }
   bool tls() const { return target_.tls; }
   bool has_host_name() const { return !target_.url.IsLocal() && !tls::IsAddress(target_.url.host); }
-  // Returns whether the endpoint is connected. If it is not, this also starts a connection attempt.
-  bool Connected() { return channel()->GetState(/*try_to_connect=*/true) == GRPC_CHANNEL_READY; }
-  grpc::GenericStub stub() { return grpc::GenericStub(channel()); }
+  // The current channel. One that was replaced stays open until its last user has released it.
+  std::shared_ptr<grpc::Channel> channel() {
+    std::lock_guard lock(channel_mutex_);
+    return channel_;
+  }
+  void NoteSuccess() { last_success_ = Clock::now(); }
+  // Replaces the connection of `failed`, because a new one may reach another member. It is kept if
+  // it is new or has just served a call, so that a burst of errors costs one connection.
+  void Reconnect(const grpc::Channel& failed);
   // Recreates a disconnected channel if the TLS files or the host's /etc/hosts entry have changed.
   void Refresh();
   void CloseOldChannels();
@@ -48,10 +59,7 @@ class Endpoint {
   std::optional<std::string> WhyRejected(std::chrono::seconds timeout);
 
  private:
-  std::shared_ptr<grpc::Channel> channel() {
-    std::lock_guard lock(channel_mutex_);
-    return channel_;
-  }
+  void ReplaceChannel();  // Needs `channel_mutex_`.
   Options options() {
     std::lock_guard lock(channel_mutex_);
     return options_;
@@ -59,6 +67,7 @@ class Endpoint {
 
   const std::string name_;
   const Target target_;
+  std::atomic<Clock::time_point> last_success_ = Clock::now();  // Or when `channel_` was created.
 
   std::mutex channel_mutex_;  // Guards the next five fields.
   Options options_;           // The options that `channel_` was created with.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 namespace kv::client {
@@ -16,8 +17,14 @@ std::chrono::system_clock::time_point WallTime(Clock::time_point when) {
          std::chrono::duration_cast<std::chrono::system_clock::duration>(when - Clock::now());
 }
 
-grpc::ByteBuffer ToBuffer(const std::string& bytes) {
-  grpc::Slice slice(bytes);
+grpc::Slice ToSlice(std::string bytes) {
+  auto* const owned = new std::string(std::move(bytes));
+  return {owned->data(), owned->size(), [](void* s) { delete static_cast<std::string*>(s); },
+          owned};
+}
+
+grpc::ByteBuffer ToBuffer(std::string bytes) {
+  const grpc::Slice slice = ToSlice(std::move(bytes));
   return grpc::ByteBuffer(&slice, 1);
 }
 

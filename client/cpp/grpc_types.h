@@ -16,7 +16,8 @@ using Clock = std::chrono::steady_clock;
 std::chrono::nanoseconds Clamp(absl::Duration duration);
 std::chrono::system_clock::time_point WallTime(Clock::time_point when);
 
-grpc::ByteBuffer ToBuffer(const std::string& bytes);
+grpc::Slice ToSlice(std::string bytes);  // Takes over the string's memory.
+grpc::ByteBuffer ToBuffer(std::string bytes);
 std::string ToString(const grpc::ByteBuffer& buffer);
 
 }  // namespace kv::client

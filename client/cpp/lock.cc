@@ -162,6 +162,7 @@ struct Lock::State {
     const std::lock_guard lock(lease_state.mutex);
     // If we held the lock but now a key is ahead of ours, a restore has brought that key back.
     if (held && !ahead.empty()) return Lost();
+    if (!held) cluster_id = found.header().cluster_id();
     held = ahead.empty();
     lease_state.changed.notify_all();
     return watch;
@@ -182,16 +183,19 @@ struct Lock::State {
   }
 
   absl::Status Lost() const {
-    return absl::AbortedError("the key " + key + " or its lease was lost; acquire the lock again");
+    return kv::WithReason(
+        kv::ErrorDetails::REASON_LOCK_LOST,
+        absl::AbortedError("the key " + key + " or its lease was lost; acquire the lock again"));
   }
 
   const Lease lease;
   Lease::State& lease_state = *lease.state_;
   const std::string name;
   const std::string key;
-  Revision token = 0;   // The fencing token, which is the create revision of `key`. Set by Enqueue.
-  bool held = false;    // Guarded by `lease_state.mutex`.
-  std::jthread thread;  // Declared last, because it uses the fields above.
+  Revision token = 0;  // The fencing token, which is the create revision of `key`. Set by Enqueue.
+  bool held = false;   // Guarded by `lease_state.mutex`.
+  uint64_t cluster_id = 0;  // The cluster that granted the lock. Constant once `held` is set.
+  std::jthread thread;      // Declared last, because it uses the fields above.
 };
 
 absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name,
@@ -209,13 +213,15 @@ absl::StatusOr<Lock> Lock::Acquire(const Client& client, const std::string& name
     return absl::CancelledError("canceled while waiting for the lock");
   }
   const std::lock_guard guard(state.lease_state.mutex);
-  if (!state.held) return absl::AlreadyExistsError("another client holds the lock " + name);
-  return lock;
+  if (state.held) return lock;
+  return kv::WithReason(kv::ErrorDetails::REASON_LOCK_HELD,
+                        absl::AlreadyExistsError("another client holds the lock " + name));
 }
 
 const std::string& Lock::key() const { return state_->key; }
 const Lease& Lock::lease() const { return state_->lease; }
 Revision Lock::fencing_token() const { return state_->token; }
+Fence Lock::fence() const { return {state_->key, state_->token, state_->cluster_id}; }
 Compare Lock::StillHeld() const { return state_->KeyExists(); }
 
 }  // namespace kvd

@@ -1,16 +1,21 @@
 // RpcClient's unary calls, with their retries and failover.
 #include <fmt/format.h>
 #include <grpcpp/alarm.h>
+#include <grpcpp/generic/generic_stub.h>
 
 #include <algorithm>
+#include <array>
 #include <chrono>
 #include <mutex>
+#include <optional>
+#include <random>
 #include <utility>
 
 #include "absl/strings/escaping.h"
 #include "base/status.h"
 #include "base/status_tag.h"
 #include "client/cpp/grpc_types.h"
+#include "client/cpp/native_methods.h"
 #include "client/cpp/rpc_client.h"
 #include "client/cpp/rpc_errors.h"
 #include "client/cpp/rpc_state.h"
@@ -22,6 +27,21 @@ namespace {
 
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
 constexpr StatusTag kTlsRejectionTag{"kvd/tls-rejection"};
+constexpr StatusTag kSessionRefusedTag{"kvd/session-refused"};
+
+// Returns a random part of `limit`, so that clients that failed together don't retry together.
+Clock::duration Jittered(Clock::duration limit) {
+  thread_local std::minstd_rand random(std::random_device{}());
+  return Clock::duration(std::uniform_int_distribution<Clock::rep>(0, limit.count())(random));
+}
+
+// Appends `write_id` to an encoded request. The field has the same number in all kvd.v1 writes.
+grpc::ByteBuffer WithIdentity(const grpc::Slice& request, const kvd::v1::WriteId& id) {
+  kvd::v1::PutRequest suffix;
+  *suffix.mutable_write_id() = id;
+  const std::array slices = {request, grpc::Slice(suffix.SerializeAsString())};
+  return {slices.data(), slices.size()};
+}
 
 }  // namespace
 
@@ -31,6 +51,8 @@ std::optional<std::string> WhyUnreachable(const absl::Status& error) {
 
 bool IsTlsRejection(const absl::Status& error) { return kTlsRejectionTag.IsOn(error); }
 
+bool IsSessionRefused(const absl::Status& error) { return kSessionRefusedTag.IsOn(error); }
+
 // One call, including all its retries. Owned by the pending gRPC callbacks.
 class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attempts> {
  public:
@@ -39,9 +61,9 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       : state_(state),
         path_(path),
         kind_(kind),
-        request_(ToBuffer(request)),
-        attempt_timeout_(Clamp(options.attempt_timeout)),
+        request_(ToSlice(std::move(request))),
         deadline_(Clock::now() + Clamp(options.timeout)),
+        attempt_timeout_(options.attempt_timeout),
         dial_deadline_(Clock::now() + Clamp(state->options.dial_timeout)),
         reasons_(state->endpoints.size()),
         maybe_tls_rejected_(state->endpoints.size()),
@@ -50,10 +72,11 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     ++state_->calls;
   }
 
-  // Destroys `sent_`, which references the channel, before waking ~RpcClient. Otherwise this gRPC
-  // thread could release the last reference to the channel, which deadlocks.
+  // Releases the channel, which `sent_` references too, before waking ~RpcClient. Otherwise this
+  // gRPC thread could release the last reference to the channel, which deadlocks.
   ~Attempts() {
     sent_.reset();
+    channel_.reset();
     alarm_.reset();
     std::lock_guard lock(state_->mutex);
     if (--state_->calls == 0) state_->drained.notify_all();
@@ -76,13 +99,25 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   void Try() {
     if (Clock::now() >= deadline_) return GiveUp();
     endpoint().Refresh();
-    if (kind_ == Kind::kWrite && !endpoint().Connected()) return Probe();
-    if (NeedsToken()) return Authenticate();
-    Send();
+    channel_ = endpoint().channel();
+    if (kind_ != Kind::kRead && !Connected()) return Probe();
+    Proceed();
   }
 
  private:
   Endpoint& endpoint() { return *state_->endpoints[endpoint_index_]; }
+
+  bool Connected() { return IsConnected(*channel_); }
+
+  // Sends the request, unless it needs a token or a session first.
+  void Proceed() {
+    if (NeedsToken()) return Authenticate();
+    if (kind_ == Kind::kIdentifiedWrite && !write_id_) {
+      write_id_ = state_->TakeSession();
+      if (!write_id_) return OpenSession();
+    }
+    Send();
+  }
 
   bool NeedsToken() {
     if (state_->options.user.empty()) return false;
@@ -94,12 +129,11 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   // reports why a connection failed only in the status of a call. Even an error response is enough.
   void Probe() {
     Run(kStatus.path, ToBuffer(""),
-        std::min(deadline_, Clock::now() + Clamp(state_->options.dial_timeout)),
+        std::min(AttemptDeadline(), Clock::now() + Clamp(state_->options.dial_timeout)),
         [this](const absl::Status& status) {
-          if (endpoint().Connected()) {
+          if (Connected()) {
             dial_deadline_ = Clock::now() + Clamp(state_->options.dial_timeout);
-            if (NeedsToken()) return Authenticate();
-            return Send();
+            return Proceed();
           }
           NotConnected(status);
         });
@@ -114,7 +148,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
           pb::AuthenticateResponse response;
           if (status.ok() && response.ParseFromString(ToString(sent_->response))) {
             if (absl::Status valid = CheckToken(response.token()); !valid.ok()) {
-              return Finish(std::move(valid), WriteOutcome::kNotDone);
+              return Reject(valid);
             }
             std::lock_guard lock(state_->mutex);
             state_->token = response.token();
@@ -126,56 +160,125 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
             // A process that is not a member issues no tokens, so send the password itself.
             send_password_ = true;
             return Send();
-          } else if (ClassifyError(Kind::kRead, state_->StatusFrom(status)).retry) {
+          } else if (Classify(Kind::kRead, status).retry) {
+            if (state_->options.reconnects) ExtendAttemptsAfter(status);
             return NotConnected(status);
           } else {
-            return Finish(status, WriteOutcome::kNotDone);
+            return Reject(status);
           }
           Try();
         });
   }
 
-  void Send() {
-    Run(path_, request_, AttemptDeadline(), [this](const absl::Status& status) {
-      if (status.ok()) {
-        state_->current.store(endpoint_index_);
-        state_->has_succeeded = true;
-        return Finish(absl::OkStatus(), WriteOutcome::kDone);
-      }
-      const RetryDecision decision = ClassifyError(kind_, state_->StatusFrom(status));
-      if (state_->TokenIsStale(status) && !renewed_token_) {
-        renewed_token_ = true;
-        state_->ForgetToken(sent_->token);
+  // An unused session does no harm, so opening one is retried like a read.
+  void OpenSession() {
+    Run(kOpenSession.path, ToBuffer(""), AttemptDeadline(), [this](const absl::Status& status) {
+      kvd::v1::OpenSessionResponse response;
+      if (status.ok() && response.ParseFromString(ToString(sent_->response))) {
+        write_id_.emplace().set_session(response.session());
+        write_id_->set_sequence(1);
         return Try();
       }
-      if (decision.retry) {
-        // After a timeout, give the retry all the remaining time, because a slow request is more
-        // likely than two hung servers.
-        if (absl::IsDeadlineExceeded(status)) timed_out_once_ = true;
-        if (absl::IsUnavailable(status) && !endpoint().Connected()) {
-          return NotConnected(status);
-        }
-        NoteFailure(status);
-        return Next();
+      if (RenewsToken(status)) return Try();
+      if (Classify(Kind::kRead, status).retry ||
+          ReasonOf(status) == ErrorDetails::REASON_OVERLOADED) {
+        return Retry(status);
       }
-      if (decision.outcome == WriteOutcome::kUnknown) state_->FailOverFrom(endpoint_index_);
-      Finish(status, decision.outcome);
+      Reject(kSessionRefusedTag.AddTo(
+          status.ok() ? absl::InternalError("cannot parse the server's response") : status));
     });
   }
 
+  void Send() {
+    const grpc::ByteBuffer request =
+        write_id_ ? WithIdentity(request_, *write_id_) : grpc::ByteBuffer(&request_, 1);
+    Run(path_, request, AttemptDeadline(), [this](const absl::Status& status) {
+      if (status.ok()) {
+        state_->current.store(endpoint_index_);
+        state_->has_succeeded = true;
+        // Even a member without a leader reports its status.
+        if (std::string_view(path_) != kStatus.path) endpoint().NoteSuccess();
+        return Finish(absl::OkStatus(), WriteOutcome::kDone);
+      }
+      if (RenewsToken(status)) return Try();
+      if (SessionIsGone(status)) return LoseSession();
+      const RetryDecision decision = Classify(kind_, status);
+      const bool is_unknown = decision.outcome == WriteOutcome::kUnknown;
+      if (decision.retry) {
+        in_doubt_ = in_doubt_ || is_unknown;
+        return Retry(status);
+      }
+      if (!is_unknown) return Reject(status);
+      state_->Leave(endpoint_index_, *channel_);
+      Finish(status, WriteOutcome::kUnknown);
+    });
+  }
+
+  RetryDecision Classify(Kind kind, const absl::Status& error) {
+    RetryDecision decision = ClassifyError(kind, state_->StatusFrom(error));
+    if (kind == Kind::kRead && state_->options.reconnects && IsStreamReset(error)) {
+      const std::lock_guard lock(mutex_);
+      decision.retry = !canceled_;
+    }
+    return decision;
+  }
+
+  // If the server has rejected a token that may be stale, drops that token and returns true.
+  bool RenewsToken(const absl::Status& error) {
+    if (!state_->TokenIsStale(error) || std::exchange(renewed_token_, true)) return false;
+    state_->ForgetToken(sent_->token);
+    return true;
+  }
+
+  bool SessionIsGone(const absl::Status& error) const {
+    if (!write_id_) return false;
+    // The cluster that opened the session may since have been replaced with etcd.
+    const bool is_replaced = absl::IsUnimplemented(error) && write_id_->sequence() > 1;
+    return is_replaced || ReasonOf(error) == ErrorDetails::REASON_SESSION_EXPIRED;
+  }
+
+  // Continues in another session, unless that could apply the write a second time.
+  void LoseSession() {
+    write_id_.reset();
+    if (!in_doubt_) return Try();
+    Finish(absl::UnavailableError("the write got no response, and its session has since expired, "
+                                  "for example because the cluster was restored"),
+           WriteOutcome::kUnknown);
+  }
+
+  // Handles an error that changed nothing, and that a retry is unlikely to fix. It ends the call
+  // unless an earlier attempt is in doubt, because only a final result can settle that.
+  void Reject(const absl::Status& error) {
+    if (in_doubt_ && !DetailsOf(error).is_final()) return Retry(error);
+    Finish(error, WriteOutcome::kNotDone);
+  }
+
+  void Retry(const absl::Status& error) {
+    ExtendAttemptsAfter(error);
+    if (absl::IsUnavailable(error) && !Connected()) return NotConnected(error);
+    NoteFailure(error);
+    Next();
+  }
+
+  // Allows more time after a timeout, because a slow request is more likely than two hung servers.
+  void ExtendAttemptsAfter(const absl::Status& error) {
+    if (!absl::IsDeadlineExceeded(error)) return;
+    attempt_timeout_ = state_->options.reconnects ? 2 * attempt_timeout_ : absl::InfiniteDuration();
+  }
+
   Clock::time_point AttemptDeadline() const {
-    if (kind_ == Kind::kWrite || timed_out_once_) return deadline_;
-    return std::min(deadline_, Clock::now() + attempt_timeout_);
+    if (kind_ == Kind::kWrite) return deadline_;
+    return std::min(deadline_, Clock::now() + Clamp(attempt_timeout_));
   }
 
   // Records why the current endpoint failed, for the error message of the call.
   void NoteFailure(const absl::Status& status) {
     const bool closed = IsClosedByServer(status);
     maybe_tls_rejected_[endpoint_index_] = endpoint().tls() && (closed || IsTlsAlert(status));
-    if (absl::IsDeadlineExceeded(status) && !endpoint().Connected()) {
-      // Connected() starts a connection attempt. Start them all now, so that the DNS lookups of the
+    if (absl::IsDeadlineExceeded(status) && !Connected()) {
+      // IsConnected starts a connection attempt. Start them all now, so that the DNS lookups of the
       // endpoints run in parallel.
-      for (const auto& each : state_->endpoints) each->Connected();
+      for (const auto& each : state_->endpoints) IsConnected(*each->channel());
       if (endpoint().has_host_name()) {  // gRPC doesn't say which step timed out.
         reasons_[endpoint_index_] = "the DNS lookup or the connection timed out";
         return;
@@ -215,7 +318,8 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     // Give up early only if connections are refused. A slow server gets the whole timeout.
     bool refused = absl::IsUnavailable(status);
     bool all_tried = tried_ + 1 >= state_->endpoints.size();
-    if (refused && all_tried && Clock::now() >= dial_deadline_ && !state_->options.wait_for_ready) {
+    const bool keeps_trying = state_->options.wait_for_ready || in_doubt_;
+    if (refused && all_tried && Clock::now() >= dial_deadline_ && !keeps_trying) {
       state_->FailOverFrom(endpoint_index_);
       return Finish(Unreachable(), WriteOutcome::kNotDone);
     }
@@ -224,12 +328,13 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   // Tries the next endpoint. Pauses after each round over all endpoints.
   void Next() {
-    state_->FailOverFrom(endpoint_index_);
+    state_->Leave(endpoint_index_, *channel_);
+    renewed_token_ = false;  // Even a new token can expire during a long outage.
     endpoint_index_ = (endpoint_index_ + 1) % state_->endpoints.size();
     ++tried_;
     if (tried_ < state_->endpoints.size()) return Try();
     tried_ = 0;
-    auto when = std::min(deadline_, Clock::now() + backoff_);
+    auto when = std::min(deadline_, Clock::now() + Jittered(backoff_));
     backoff_ = std::min<Clock::duration>(backoff_ * 2, kBackoffMax);
     // The callback resets `self` to break the reference cycle this -> alarm_ -> callback -> this.
     // grpc::Alarm keeps its callback even after it has fired.
@@ -251,7 +356,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     return tls_rejected_ ? kTlsRejectionTag.AddTo(error) : error;
   }
 
-  // Fails the call with DeadlineExceeded. The outcome is kNotDone, as no attempt is in flight.
+  // Fails the call with DeadlineExceeded.
   void GiveUp() {
     FindTlsRejections();
     std::string last = reasons_[endpoint_index_];
@@ -261,7 +366,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     Finish(absl::DeadlineExceededError(last.empty()
                                            ? "context deadline exceeded"
                                            : "context deadline exceeded; last error: " + last),
-           WriteOutcome::kNotDone);
+           in_doubt_ ? WriteOutcome::kUnknown : WriteOutcome::kNotDone);
   }
 
   // Sends one RPC to the current endpoint and passes its status to `then`. If the call has been
@@ -283,14 +388,16 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
       sent_->context.AddMetadata("authorization", "Basic " + absl::Base64Escape(credentials));
     }
     sent_->request = request;
-    endpoint().stub().UnaryCall(&sent_->context, path, grpc::StubOptions(), &sent_->request,
-                                &sent_->response,
-                                [self = shared_from_this(), then](const grpc::Status& status) {
-                                  then(ToStatus(status, self->sent_->context));
-                                });
+    grpc::GenericStub(channel_).UnaryCall(
+        &sent_->context, path, grpc::StubOptions(), &sent_->request, &sent_->response,
+        [self = shared_from_this(), then](const grpc::Status& status) {
+          then(ToStatus(status, self->sent_->context));
+        });
   }
 
   void Finish(absl::Status status, WriteOutcome outcome) {
+    // An attempt in doubt can't outlive the session's next write, so the session is safe to reuse.
+    if (write_id_) state_->ReturnSession(*std::move(write_id_));
     CallResult<std::string> answer;
     const std::string& why = state_->options.missing_credentials_message;
     if (outcome == WriteOutcome::kNotDone) {
@@ -318,16 +425,18 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   State* const state_;
   const char* const path_;
   const Kind kind_;
-  const grpc::ByteBuffer request_;
-  const std::chrono::nanoseconds attempt_timeout_;
+  const grpc::Slice request_;
   const Clock::time_point deadline_;
 
   // Only one callback at a time uses these fields.
+  absl::Duration attempt_timeout_;
   Clock::time_point dial_deadline_;
-  size_t endpoint_index_ = 0;  // The endpoint in use.
-  size_t tried_ = 0;           // Endpoints tried in this round.
+  size_t endpoint_index_ = 0;               // The endpoint in use.
+  std::shared_ptr<grpc::Channel> channel_;  // Its channel when the attempt began.
+  size_t tried_ = 0;                        // Endpoints tried in this round.
   Clock::duration backoff_ = kBackoffMin;
-  bool timed_out_once_ = false;  // If set, later attempts get all the remaining time.
+  std::optional<kvd::v1::WriteId> write_id_;
+  bool in_doubt_ = false;  // Whether an earlier attempt with `write_id_` may take effect.
   bool renewed_token_ = false;
   bool tls_rejected_ = false;
   bool send_password_ = false;            // Whether the next request carries the password.
@@ -349,7 +458,8 @@ void RpcClient::CallBytes(const char* path, Kind kind, std::string request,
 }
 
 CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::string& request,
-                                                     absl::Duration timeout) {
+                                                     const CallOptions& options) {
+  const absl::Duration timeout = options.timeout;
   struct Race {
     std::once_flag decided;
     std::promise<CallResult<std::string>> answer;
@@ -367,7 +477,9 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
       }
     };
-    const CallOptions remaining{.timeout = absl::FromChrono(deadline - Clock::now())};
+    CallOptions remaining{.timeout = absl::FromChrono(deadline - Clock::now())};
+    // Only a timeout replaces a hung connection, and there may be no other endpoint to hedge with.
+    if (state_->options.reconnects) remaining.attempt_timeout = options.attempt_timeout;
     calls.push_back(
         std::make_shared<Attempts>(state_.get(), path, Kind::kRead, request, remaining, done));
     calls.back()->Begin((first + i) % count);
@@ -376,10 +488,9 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
       break;
     }
   }
-  CallResult<std::string> answer = future.get();
+  CallResult<std::string> answer = Await(std::move(future));
   for (const auto& call : calls) call->Cancel();
   if (!answer.ok()) state_->FailOverFrom(first);
-  CloseOldChannels();
   return answer;
 }
 

@@ -1,5 +1,7 @@
 #include "client/cpp/rpc_client.h"
 
+#include <grpc/grpc.h>
+
 #include <algorithm>
 #include <mutex>
 
@@ -54,6 +56,10 @@ bool RpcClient::IsEncryptedOrListed(const Options& options, const std::string& e
 }
 
 RpcClient::RpcClient(Options options) : state_(std::make_unique<State>()) {
+  // Keep gRPC initialized for good. Otherwise it shuts down with the last channel, and waits up to
+  // 10 s for the polling thread that it starts when a request fills the socket's buffer.
+  static std::once_flag initialized;
+  std::call_once(initialized, grpc_init);
   state_->options = std::move(options);
   state_->token = state_->options.token;
   state_->password = state_->options.password;

@@ -1,14 +1,15 @@
-// A client of the etcd v3 API with failover between endpoints and safe retries.
+// A gRPC client for kvd and etcd, with failover between endpoints and safe retries.
 //
 // All calls share one endpoint and move to the next in the list when it fails. Reads are retried
-// until their timeout, but a write is retried only if it definitely did not take effect; otherwise
-// the caller gets WriteOutcome::kUnknown. Writes are sent only over an established connection, so
-// an unreachable server never causes an unknown outcome.
+// until their timeout, and so are writes with an identity. Any other write is retried only if it
+// definitely did not take effect; otherwise the caller gets WriteOutcome::kUnknown. Writes are sent
+// only over an established connection, so an unreachable server never causes an unknown outcome.
 //
 // Thread-safe. Only the functions named ...AndWait, OpenStream, Stream::Read and Stream::Finish
 // block. Every `done` callback runs exactly once, on a gRPC thread. It must not destroy the client.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <functional>
 #include <future>
@@ -36,6 +37,10 @@ struct Options {
   // is merely slow to accept gets the call's full timeout.
   absl::Duration dial_timeout = absl::Seconds(2);
   bool wait_for_ready = false;  // If set, refused connections are retried until the call times out.
+  // For long-lived clients, whose endpoint may be a proxy in front of several members. If set, the
+  // client replaces a connection on which calls keep failing, retries a stream that was reset, and
+  // doubles CallOptions::attempt_timeout after each timeout instead of dropping that limit.
+  bool reconnects = false;
   // The ping interval. Values below 10 s are raised, because servers reject more frequent pings.
   absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);
@@ -90,8 +95,8 @@ using Done = absl::AnyInvocable<void(CallResult<Response>) &&>;
 
 struct CallOptions {
   absl::Duration timeout = absl::Seconds(5);  // The timeout of the whole call, including retries.
-  // The timeout of a read's first attempt. If it expires, the read is retried at the next endpoint
-  // with all the remaining time. Writes ignore this timeout.
+  // The timeout of the first attempt. If it expires, the call is retried at the next endpoint with
+  // all the remaining time (but see Options::reconnects). Kind::kWrite ignores this timeout.
   absl::Duration attempt_timeout = absl::InfiniteDuration();
   // Whether Options::diagnose runs after a failure. Its time is not part of the timeout.
   bool diagnose = true;
@@ -100,9 +105,14 @@ struct CallOptions {
 // Splits a timeout among the endpoints, so that a read can fail over from a hung server.
 CallOptions SplitTimeout(absl::Duration timeout, size_t endpoints);
 
-enum class Kind { kRead, kWrite };
+enum class Kind {
+  kRead,   // Safe to repeat.
+  kWrite,  // Not retried after an unknown outcome.
+  // A kvd.v1 write. The client adds its `write_id`, and retries it until it has a final result.
+  kIdentifiedWrite,
+};
 
-// An RPC method. Only Kind::kRead methods are retried after an unknown outcome.
+// An RPC method.
 template <typename Req, typename Resp>
 struct Method {
   using Request = Req;
@@ -179,6 +189,9 @@ std::optional<std::string> WhyUnreachable(const absl::Status& error);
 // Whether such an error comes from a certificate that one of the two sides has rejected.
 bool IsTlsRejection(const absl::Status& error);
 
+// Whether a Kind::kIdentifiedWrite was never sent, because the server refused to open a session.
+bool IsSessionRefused(const absl::Status& error);
+
 // Checks that a sequence of responses comes from one cluster, because revisions are meaningless in
 // another. A restore, forced recovery or migration gives the cluster a new ID.
 class ClusterIdGuard {
@@ -231,9 +244,7 @@ class RpcClient {
   template <typename Request, typename Response>
   CallResult<Response> CallAndWait(const Method<Request, Response>& method, const Request& request,
                                    const CallOptions& options = {}) {
-    CallResult<Response> answer = Start(method, request, options).get();
-    CloseOldChannels();
-    return Diagnosed(std::move(answer), options);
+    return Diagnosed(Await(Start(method, request, options)), options);
   }
 
   // Sends a read as a hedged request (Dean and Barroso, "The Tail at Scale"). If an endpoint
@@ -244,7 +255,7 @@ class RpcClient {
   CallResult<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
                                     const CallOptions& options) {
     CallResult<std::string> answer =
-        HedgeBytesAndWait(method.path, request.SerializeAsString(), options.timeout);
+        HedgeBytesAndWait(method.path, request.SerializeAsString(), options);
     return Diagnosed(Parse<Response>(std::move(answer)), options);
   }
 
@@ -309,6 +320,16 @@ class RpcClient {
     return answer;
   }
 
+  // Also closes the connections that the call leaves behind, which add up during an outage.
+  template <typename Result>
+  Result Await(std::future<Result> future) {
+    while (future.wait_for(std::chrono::seconds(1)) != std::future_status::ready) {
+      CloseOldChannels();
+    }
+    CloseOldChannels();
+    return future.get();
+  }
+
   template <typename Response>
   CallResult<Response> Diagnosed(CallResult<Response> answer, const CallOptions& options) const {
     if (answer.ok() || !options.diagnose) return answer;
@@ -325,7 +346,7 @@ class RpcClient {
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
                  Done<std::string> done);
   CallResult<std::string> HedgeBytesAndWait(const char* path, const std::string& request,
-                                            absl::Duration timeout);
+                                            const CallOptions& options);
   CallResult<std::string> StreamBytesAndWait(const char* path, std::string request,
                                              const CallOptions& options,
                                              std::function<absl::Status(const std::string&)> each);

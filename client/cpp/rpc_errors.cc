@@ -79,6 +79,12 @@ bool IsTlsAlert(const absl::Status& status) {
   return Contains(Message(status), " alert ") || Contains(Message(status), "Unwrap failed");
 }
 
+bool IsStreamReset(const absl::Status& status) {
+  if (kErrorDetailsTag.IsOn(status)) return false;
+  return absl::IsCancelled(status) || Contains(Message(status), "RST_STREAM") ||
+         Contains(Message(status), "Stream removed");
+}
+
 std::string Reason(const absl::Status& status) {
   std::string text(Message(status));
   if (kErrorDetailsTag.IsOn(status)) return text;
@@ -116,10 +122,14 @@ RetryDecision ClassifyError(Kind kind, const absl::Status& error) {
   const ErrorDetails details = DetailsOf(error);
   const bool not_applied =
       kErrorDetailsTag.IsOn(error) ? IsNotApplied(details) : IsRejection(error);
-  if (kind == Kind::kWrite && !not_applied)
-    return {.outcome = WriteOutcome::kUnknown, .retry = false};
+  const bool is_identified = kind == Kind::kIdentifiedWrite;
+  const bool may_repeat = is_identified && !details.is_final();
+  if (kind != Kind::kRead && !not_applied) {
+    return {.outcome = WriteOutcome::kUnknown, .retry = may_repeat};
+  }
+  if (details.is_final()) return {.outcome = WriteOutcome::kNotDone, .retry = false};
   const bool is_overloaded = details.reason() == ErrorDetails::REASON_OVERLOADED &&
-                             api::FindEtcdError(Message(error)) != nullptr;
+                             (is_identified || api::FindEtcdError(Message(error)) != nullptr);
   const bool is_unavailable =
       absl::IsUnavailable(error) && details.reason() != ErrorDetails::REASON_WRONG_STATE;
   return {.outcome = WriteOutcome::kNotDone,

@@ -18,6 +18,9 @@ absl::Status ToStatus(const grpc::Status& status, const grpc::ClientContext& con
 bool IsClosedByServer(const absl::Status& status);
 bool IsTlsAlert(const absl::Status& status);
 
+// Whether the call's stream broke before the server had sent a status, as when a proxy resets it.
+bool IsStreamReset(const absl::Status& status);
+
 // Removes the text that gRPC puts around the real reason, such as "Connection refused".
 std::string Reason(const absl::Status& status);
 

@@ -29,6 +29,21 @@ absl::Status CheckToken(const std::string& token) {
       bad - token.begin() + 1, static_cast<unsigned char>(*bad));
 }
 
+std::optional<kvd::v1::WriteId> RpcClient::State::TakeSession() {
+  std::lock_guard lock(mutex);
+  if (idle_sessions.empty()) return std::nullopt;
+  // The most recently used session is the least likely to have expired.
+  kvd::v1::WriteId id = std::move(idle_sessions.back());
+  idle_sessions.pop_back();
+  id.set_sequence(id.sequence() + 1);
+  return id;
+}
+
+void RpcClient::State::ReturnSession(kvd::v1::WriteId last_write) {
+  std::lock_guard lock(mutex);
+  idle_sessions.push_back(std::move(last_write));
+}
+
 absl::Status RpcClient::State::StatusFrom(const absl::Status& status) const {
   if (ReasonOf(status) != ErrorDetails::REASON_LEARNER || endpoints.size() == 1) return status;
   return WithTagsOf(status, Unavailable(Message(status)));
@@ -36,6 +51,8 @@ absl::Status RpcClient::State::StatusFrom(const absl::Status& status) const {
 
 bool RpcClient::State::TokenIsStale(const absl::Status& status) const {
   if (options.user.empty() && options.token_file.empty()) return false;
+  // Members of 0.4.0 send no details, and their kvd.v1 errors don't have etcd's texts.
+  if (absl::IsUnauthenticated(status) && !kErrorDetailsTag.IsOn(status)) return true;
   const ErrorDetails::Reason reason = ReasonOf(status);
   return reason == ErrorDetails::REASON_TOKEN_INVALID ||
          reason == ErrorDetails::REASON_CREDENTIALS_MISSING;

@@ -1,4 +1,4 @@
-// What all calls and streams of an RpcClient share: the endpoints and the credentials.
+// What all calls and streams of an RpcClient share: the endpoints, credentials and sessions.
 #pragma once
 
 #include <grpcpp/client_context.h>
@@ -8,6 +8,7 @@
 #include <condition_variable>
 #include <memory>
 #include <mutex>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -17,7 +18,7 @@
 
 namespace kv::client {
 
-// The pause after each round over all endpoints. It doubles from the minimum to the maximum.
+// The longest pause after a round over all endpoints. It doubles from the minimum to the maximum.
 inline constexpr auto kBackoffMin = std::chrono::milliseconds(25);
 inline constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 
@@ -35,13 +36,24 @@ struct RpcClient::State {
   Clock::time_point reread_token_at;
   std::string password;
   bool authentication_off = false;  // A server reported that authentication is disabled.
-  size_t calls = 0;                 // The number of calls in flight.
+  std::vector<kvd::v1::WriteId> idle_sessions;  // Each with the sequence number of its last write.
+  size_t calls = 0;                             // The number of calls in flight.
   std::condition_variable drained;
 
   // Moves on to the next endpoint, unless another call already has.
   void FailOverFrom(size_t endpoint) {
     current.compare_exchange_strong(endpoint, (endpoint + 1) % endpoints.size());
   }
+
+  // Fails over after an error on `channel`, and also replaces it if Options::reconnects is set.
+  void Leave(size_t endpoint, const grpc::Channel& channel) {
+    FailOverFrom(endpoint);
+    if (options.reconnects) endpoints[endpoint]->Reconnect(channel);
+  }
+
+  // Returns the identity for a new write, unless all sessions are in use.
+  std::optional<kvd::v1::WriteId> TakeSession();
+  void ReturnSession(kvd::v1::WriteId last_write);
 
   // If there are other endpoints, turns "not supported for learner" into Unavailable,
   // so that calls and streams fail over.

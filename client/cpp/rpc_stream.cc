@@ -37,11 +37,12 @@ struct RpcClient::Stream::Call {
   void WriteNext() {
     if (writing || writes_closed || queued_requests.empty()) return;
     writing = true;
-    grpc::ByteBuffer buffer = ToBuffer(queued_requests.front());
+    grpc::ByteBuffer buffer = ToBuffer(std::move(queued_requests.front()));
     queued_requests.pop_front();
     stream->Write(buffer, TagOf(kWritten));
   }
 
+  std::shared_ptr<grpc::Channel> channel;
   grpc::ClientContext context;
   std::string token;
   grpc::CompletionQueue queue;
@@ -61,8 +62,9 @@ struct RpcClient::Stream::Call {
 RpcClient::Stream::Stream(std::unique_ptr<Call> call, State* state, const char* path)
     : call_(std::move(call)), state_(state), endpoint_(state->current) {
   call_->token = state_->AddToken(&call_->context);
+  call_->channel = state_->endpoints[endpoint_]->channel();
   call_->stream =
-      state_->endpoints[endpoint_]->stub().PrepareCall(&call_->context, path, &call_->queue);
+      grpc::GenericStub(call_->channel).PrepareCall(&call_->context, path, &call_->queue);
   call_->stream->StartCall(Call::TagOf(Call::kStarted));
   Await(Call::kStarted);
 }
@@ -109,7 +111,7 @@ absl::Status RpcClient::Stream::Finish() {
   Await(Call::kFinished);
   call_->queue.Shutdown();
   Await(-1);  // No operation has this tag, so this drains the queue.
-  if (!call_->status.ok() && !call_->canceled) state_->FailOverFrom(endpoint_);
+  if (!call_->status.ok() && !call_->canceled) state_->Leave(endpoint_, *call_->channel);
   const absl::Status status = ToStatus(call_->status, call_->context);
   if (state_->TokenIsStale(status)) state_->ForgetToken(call_->token);
   return state_->StatusFrom(status);

@@ -17,6 +17,7 @@
 
 #include "absl/cleanup/cleanup.h"
 #include "base/owned_path.h"
+#include "client/cpp/native_methods.h"
 #include "client/kvctl/cli/progress_line.h"
 #include "client/kvctl/cli/signals.h"
 #include "client/kvctl/keys/bulk_writes.h"
@@ -283,7 +284,7 @@ class Import {
     request.set_key(put->key);
     request.set_value(put->value);
     request.set_ttl_seconds(*put->ttl_seconds);
-    client_.Call(kNativePutWithTtl, request, options_.call, [this, put](const auto& answer) {
+    client_.Call(client::kPutWithTtl, request, options_.call, [this, put](const auto& answer) {
       const absl::Status& status = answer.status;
       // etcd lacks this method, and only etcd's API tells an overloaded member from a full one.
       if (absl::IsUnimplemented(status) || absl::IsFailedPrecondition(status) ||

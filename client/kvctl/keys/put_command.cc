@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "absl/strings/match.h"
+#include "client/cpp/native_methods.h"
 #include "client/kvctl/cli/etcd_quirks.h"
 #include "client/kvctl/keys/commands.h"
 #include "client/kvctl/keys/put_command.h"
@@ -32,7 +33,7 @@ std::optional<int> TryNativePut(const Session& session, const pb::PutRequest& pu
   request.set_value(put.value());
   if (extras.if_mod_revision) request.set_if_mod_revision(*extras.if_mod_revision);
   request.set_ttl_seconds(*extras.ttl_seconds);
-  const auto answer = session.Call(kNativePutWithTtl, request);
+  const auto answer = session.Call(client::kPutWithTtl, request);
   // Fall back to the etcd API if the server lacks this method, the put's condition failed, or this
   // member can't take writes. On that path, the client retries until there is a leader, and fails
   // over from a learner to another endpoint.

@@ -5,12 +5,8 @@
 #include <string>
 
 #include "client/kvctl/remote/requests.h"
-#include "proto/kvd/v1/kv.pb.h"
 
 namespace kv::kvctl {
-
-inline constexpr client::Method<kvd::v1::PutWithTtlRequest, kvd::v1::PutResponse> kNativePutWithTtl{
-    "/kvd.v1.KV/PutWithTtl", client::Kind::kWrite};
 
 struct PutCommandArguments : PutArguments {
   std::optional<std::string> ttl =

@@ -7,8 +7,9 @@ import subprocess
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.environment import BIN, KVD, ROOT, TIMEOUT
 from kvdtest.programs import require_program
+from kvdtest.releases import await_raised
 from kvdtest.users import Client
 
 
@@ -36,7 +37,7 @@ def compact(client):
     client.do("KV/Compact", revision=client.do("KV/Range", key="k").header.revision)
 
 
-def check_api(cluster):
+def check_api(scenario, cluster, **actions):
     """The user is not root, and its token becomes invalid halfway."""
     root = Client(cluster.members[0]).enable()
     root.add_user("ann", ("READWRITE", "app/", "app0"))
@@ -48,22 +49,43 @@ def check_api(cluster):
         root.do("Auth/UserChangePassword", name="ann", password="ann-password")
 
     run(
-        "api",
+        scenario,
         cluster.members,
         login={"KVCTL_USER": "ann", "KVCTL_PASSWORD_FILE": password},
         compact=compact_and_log_out,
+        **actions,
     )
 
 
 @pytest.mark.core
 def test_the_library_works_with_kvd(tls, new_cluster):
-    check_api(new_cluster(1, ["--bcrypt-cost=4"]).start())
+    check_api("kvd", new_cluster(1, ["--bcrypt-cost=4"]).start())
 
 
 def test_the_library_works_with_etcd(new_cluster):
     cluster = new_cluster(1, ["--bcrypt-cost=4"])
     cluster.program = require_program("etcd", "3.7")
-    check_api(cluster.start())
+    check_api("etcd", cluster.start())
+
+
+@pytest.mark.long
+@pytest.mark.upgrade
+def test_the_library_works_with_0_4_0_and_notices_its_upgrade(new_cluster):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"])
+    cluster.program = ROOT / "build/releases/0.4.0/build/release/bin/kvd"
+    if not cluster.program.exists():
+        pytest.skip("0.4.0 is not in build/releases")
+    await_raised(cluster.start())
+
+    def upgrade(_):
+        (member,) = cluster.members
+        member.stop()
+        cluster.program = KVD
+        member.start()
+        login = "--user=root:root-password"
+        await_condition("version 5", lambda: cluster.kvctl(login, "incr", "n", check=False).returncode == 0)
+
+    check_api("upgrade", cluster, upgrade=upgrade)
 
 
 def test_a_lock_survives_a_failover_and_a_compaction(cluster):

@@ -77,10 +77,17 @@ void Keys(const Client& client) {
   const TxnResult second = Must(client.Commit(move));
   EXPECT(!second.succeeded && second.found.at(0).value == "moved");
   EXPECT(Must(client.Delete(KeyRange::Prefix("app/k"))) == 1);
+  Must(client.Put("app/k", "v"));
+  EXPECT(Must(client.Delete({"app/k"})) == 1 && Must(client.Delete({"app/k"})) == 0);
 
   const absl::Status denied = client.Put("other", "v").status();
-  EXPECT(absl::IsPermissionDenied(denied) && !OutcomeUnknown(denied));
-  EXPECT(absl::IsFailedPrecondition(client.Watch({"other"}, 0, nullptr)));
+  EXPECT(absl::IsPermissionDenied(denied) && KindOf(denied) == ErrorKind::kPermissionDenied);
+  const absl::Status unwatched = client.Watch({"other"}, 0, nullptr);
+  EXPECT(absl::IsFailedPrecondition(unwatched) && KindOf(unwatched) == KindOf(denied));
+  EXPECT(absl::IsInvalidArgument(client.Put("", "v").status()));
+  EXPECT(absl::IsInvalidArgument(client.Put("app/k", std::string(1'600'000, 'v')).status()));
+  const absl::Status huge = client.Put("app/k", std::string(5'000'000, 'v')).status();
+  EXPECT(IsPermanent(huge) && !OutcomeUnknown(huge));
   EXPECT(!Client::Connect({.ca_file = "/dev/null"}).ok());
   EXPECT(!Client::Connect({.endpoints = {"ftp://host"}}).ok());
 }
@@ -134,7 +141,8 @@ void Locks(const Client& client) {
   const std::string name = "app/lock";
   const Lock first = Take(client, name);
   for (const absl::Duration wait : {kNow, absl::Milliseconds(20)}) {
-    EXPECT(absl::IsAlreadyExists(Lock::Acquire(client, name, {"", kLongTtl, wait}).status()));
+    const absl::Status held = Lock::Acquire(client, name, {"", kLongTtl, wait}).status();
+    EXPECT(absl::IsAlreadyExists(held) && KindOf(held) == ErrorKind::kLockHeld);
   }
   std::stop_source stop;
   auto leaves = Queue(client, name, stop.get_token());
@@ -151,6 +159,21 @@ void Locks(const Client& client) {
   auto evicted = Queue(client, name);
   Must(client.Delete(KeyRange::Prefix(name)));
   EXPECT(second.AwaitLoss() && absl::IsAborted(evicted.get().status()));
+}
+
+void Fences(const Client& client) {
+  const Lock lock = Take(client, "app/fenced");
+  const auto put = [&](const std::string& value, std::optional<Revision> expected) {
+    const PutOptions options{.if_mod_revision = expected, .fence = lock.fence()};
+    return KindOf(client.Put("app/report", value, options).status());
+  };
+  EXPECT(put("held", std::nullopt) == ErrorKind::kNone);
+  EXPECT(put("exists", 0) == ErrorKind::kConditionFailed);
+  EXPECT(lock.Release().ok());
+  EXPECT(put("lost", std::nullopt) == ErrorKind::kLockLost &&
+         put("both", 0) == ErrorKind::kLockLost);
+  EXPECT(absl::IsInvalidArgument(client.Put("app/report", "", {.fence = Fence{"app/x"}}).status()));
+  EXPECT(Must(client.Get("app/report")).value().value == "held");
 }
 
 void Election(const Client& client) {
@@ -173,7 +196,39 @@ void Election(const Client& client) {
 }
 
 void Api(const Client& client) {
-  for (const auto part : {Keys, ScanAndWatch, Leases, Locks, Election}) part(client);
+  for (const auto part : {Keys, ScanAndWatch, Leases, Locks, Fences, Election}) part(client);
+}
+
+void Counters(const Client& client) {
+  EXPECT(Must(client.Increment("app/n")) == 1 && Must(client.Increment("app/n", -5)) == -4);
+  Must(client.Put("app/n", "text"));
+  EXPECT(KindOf(client.Increment("app/n").status()) == ErrorKind::kInvalidRequest);
+}
+
+void Ttls(const Client& client) {
+  for (const PutOptions& invalid : {PutOptions{.ttl = kNow}, {.ttl = kLongTtl, .lease = 1}}) {
+    EXPECT(absl::IsInvalidArgument(client.Put("app/t", "v", invalid).status()));
+  }
+  const Revision put = Must(client.Put("app/t", "v", {.ttl = absl::Milliseconds(1)}));
+  EXPECT(client.Watch({"app/t"}, put, [](const Events& e) { return !e[0].deleted; }).ok());
+}
+
+void KvdApi(const Client& client) {
+  for (const auto part : {Api, Counters, Ttls}) part(client);
+}
+
+// A cluster before version 5 has TTLs, and gets counters with its upgrade.
+void Upgrade(const Client& client) {
+  for (const auto part : {Api, Ttls}) part(client);
+  EXPECT(KindOf(client.Increment("app/n").status()) == ErrorKind::kUnsupported);
+  Ask("upgrade");
+  Counters(client);
+}
+
+void EtcdApi(const Client& client) {
+  Api(client);
+  EXPECT(KindOf(client.Increment("app/n").status()) == ErrorKind::kUnsupported);
+  EXPECT(absl::IsUnimplemented(client.Put("app/t", "v", {.ttl = kLongTtl}).status()));
 }
 
 // The program's member dies, and a compaction removes the revisions at which its watches resume.
@@ -186,8 +241,7 @@ void Failover(const Client& client) {
     if (seen.size() > 1) return false;
     Ask("fail_over");
     EXPECT(!first.AwaitLoss(kNow));
-    while (!client.Delete({first.key()}).ok()) {
-    }
+    EXPECT(Must(client.Delete({first.key()})) == 1);
     return true;
   };
   EXPECT(WatchLeader(client, "lock", each).ok() && seen == Texts{"first", "next"});
@@ -197,11 +251,14 @@ void Failover(const Client& client) {
 void Outage(const Client& client) {
   const Lease lease = Must(Lease::Grant(client, absl::Seconds(10)));
   EXPECT(!lease.AwaitLoss(absl::Seconds(11)));  // It is renewed until the outage.
+  // A client leaves a hung connection, so each write needs its own to be sent at all.
+  const Client other = Must(Client::FromEnvironment());
+  for (const Client& each : {client, other}) Must(each.Put("k", "v"));
   Ask("pause");
   EXPECT(OutcomeUnknown(client.Put("k", "v").status()));
-  EXPECT(OutcomeUnknown(client.Commit({.otherwise = {Op::Put("k", "v")}}).status()));
+  EXPECT(OutcomeUnknown(other.Commit({.otherwise = {Op::Put("k", "v")}}).status()));
   const absl::Status unsent = Must(Client::FromEnvironment()).Put("k", "v").status();
-  EXPECT(absl::IsDeadlineExceeded(unsent) && !OutcomeUnknown(unsent));
+  EXPECT(absl::IsDeadlineExceeded(unsent) && KindOf(unsent) == ErrorKind::kUnavailable);
   EXPECT(lease.AwaitLoss(absl::Seconds(1)));  // With the three timeouts, that exceeds the TTL.
   Ask("resume");
 }
@@ -228,10 +285,8 @@ void PrintValues(const Client& client) {
 
 int main(int argc, char** argv) {
   const std::map<std::string, void (*)(const kvd::Client&)> scenarios = {
-      {"api", kvd::Api},
-      {"failover", kvd::Failover},
-      {"outage", kvd::Outage},
-      {"shared", kvd::Shared},
+      {"kvd", kvd::KvdApi},        {"etcd", kvd::EtcdApi},  {"upgrade", kvd::Upgrade},
+      {"failover", kvd::Failover}, {"outage", kvd::Outage}, {"shared", kvd::Shared},
       {"watch", kvd::PrintValues}};
   scenarios.at(argv[argc - 1])(kvd::Must(kvd::Client::FromEnvironment()));
 }

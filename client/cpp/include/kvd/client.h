@@ -4,6 +4,7 @@
 
 #include <absl/status/statusor.h>
 #include <absl/time/time.h>
+#include <kvd/errors.h>
 #include <kvd/types.h>
 
 #include <functional>
@@ -36,22 +37,34 @@ struct ClientOptions {
   std::string token_file = {};     ///< A file with a JWT, instead of `user`.
 };
 
-/// Whether a failed write may have taken effect, or still may. If false, it changed nothing.
-bool OutcomeUnknown(const absl::Status& error);
-/// Whether a call failed because its revision is gone: it was compacted, or the cluster ID has
-/// changed in a restore or a migration. In both cases, read the keys again.
-bool IsCompacted(const absl::Status& error);
+/// The expiry and the conditions of a put.
+struct PutOptions {
+  /// Deletes the key this long after the put, rounded up to whole seconds. It needs kvd, and in a
+  /// put that also has a condition or a fence, cluster version 5.
+  absl::Duration ttl = absl::InfiniteDuration();
+  int64_t lease = 0;  ///< A Lease::id to attach the key to, instead of a TTL.
+  /// Fails the put with ErrorKind::kConditionFailed unless this is the key's
+  /// KeyValue::mod_revision. With 0, the key must not exist.
+  std::optional<Revision> if_mod_revision = {};
+  /// Fails the put with ErrorKind::kLockLost unless this lock is still held.
+  std::optional<Fence> fence = {};
+};
 
 /// A client of one cluster. It is thread-safe, and its copies share their connections.
 ///
 /// Calls block, and callbacks run on the caller's thread. Reads are linearizable. When a member
-/// fails, the client retries at the next one. It never retries a write that may have taken effect.
+/// fails or hangs, the client retries at the next one, and no write ever takes effect twice.
 ///
-/// Each request can fail with these codes:
+/// With kvd at cluster version 5, writes of a single key are retried until they have a result or
+/// time out. Transactions, deletions of a range, and all writes to etcd or an older cluster are not
+/// retried once they may have taken effect. After any failed write, check OutcomeUnknown().
+///
+/// KindOf() classifies the errors. Each request can fail with these codes:
 /// - `DeadlineExceeded`, `Unavailable`: no member with a leader answered. Try again later.
 /// - `PermissionDenied`, `Unauthenticated`: a permission is missing, or the token has expired.
 /// - `InvalidArgument`: the password is wrong or missing, or the request is invalid or too large.
 /// - `ResourceExhausted`: the request exceeds a quota or another limit, or is far too large.
+/// - `Unimplemented`: the cluster lacks the feature.
 class Client {
  public:
   /// Validates `options` and reads the files that it names. The connection is opened by the first
@@ -66,17 +79,25 @@ class Client {
   /// Returns a key, or `nullopt` if it does not exist.
   absl::StatusOr<std::optional<KeyValue>> Get(const std::string& key) const;
   /// Sets a key and returns the new revision. Pass a Lease::id to attach the key to that lease;
-  /// `NotFound` means that the lease no longer exists. After an error, check OutcomeUnknown().
+  /// `NotFound` means that the lease no longer exists.
   absl::StatusOr<Revision> Put(const std::string& key, const std::string& value,
                                int64_t lease = 0) const;
-  /// Deletes keys atomically and returns how many. After an error, check OutcomeUnknown().
+  /// Sets a key with a TTL, a condition or a fence. If one of the last two doesn't hold, the put
+  /// fails with `FailedPrecondition`.
+  absl::StatusOr<Revision> Put(const std::string& key, const std::string& value,
+                               const PutOptions& options) const;
+  /// Adds `delta` to a value that is a decimal 64-bit integer, and returns the sum. A missing key
+  /// counts as 0, and an existing key keeps its expiry. `FailedPrecondition` means that the value
+  /// is not such a number, or that the sum would overflow. It needs kvd at cluster version 5.
+  absl::StatusOr<int64_t> Increment(const std::string& key, int64_t delta = 1) const;
+  /// Deletes keys atomically and returns how many.
   absl::StatusOr<int64_t> Delete(const KeyRange& range) const;
   /// Puts a key, without a lease, if its KeyValue::mod_revision is `expected` (0: the key must not
-  /// exist). Returns whether it wrote. After an error, check OutcomeUnknown(): if you retry after
-  /// an unknown outcome, `false` may mean that your first attempt succeeded.
+  /// exist). Returns whether it wrote. If you call it again after an unknown outcome, `false` may
+  /// mean that your first call succeeded.
   absl::StatusOr<bool> CompareAndSwap(const std::string& key, Revision expected,
                                       const std::string& value) const;
-  /// Runs a transaction. A false condition isn't an error. After an error, check OutcomeUnknown().
+  /// Runs a transaction. A false condition isn't an error.
   absl::StatusOr<TxnResult> Commit(const Txn& txn) const;
 
   /// Calls `each` for the keys of a range, in order, until it returns false. It reads pages of

@@ -17,8 +17,8 @@ struct LockOptions {
 /// A lock that this program has acquired. An election is a lock whose holder is the leader.
 ///
 /// A program can lose its lock at any time, for example while it is paused, so guard each write
-/// with StillHeld or fencing_token. A Lock is thread-safe, and may outlive its Client. Copies refer
-/// to the same lock. The destructor of the last copy calls Release if you haven't.
+/// with fence, StillHeld or fencing_token. A Lock is thread-safe, and may outlive its Client.
+/// Copies refer to the same lock. The destructor of the last copy calls Release if you haven't.
 class Lock {
  public:
   /// Waits for the lock, which is granted in arrival order and is not reentrant. Each caller gets
@@ -35,6 +35,8 @@ class Lock {
   /// A number that increases with each holder: the KeyValue::create_revision of key(). Send it with
   /// every write to another system, which must reject it after seeing a larger one.
   Revision fencing_token() const;
+  /// For PutOptions::fence. After a restore it is rejected, so acquire the lock again.
+  Fence fence() const;
   /// A condition for Txn::when. It is true only while this holder has the lock.
   Compare StillHeld() const;
   /// Like Lease::AwaitLoss. The lock is also lost when its key is deleted. If a member hangs, it

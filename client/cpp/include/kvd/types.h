@@ -80,6 +80,13 @@ struct TxnResult {
   int64_t deleted = 0;               ///< The number of deleted keys.
 };
 
+/// One acquisition of a lock. Get it from Lock::fence.
+struct Fence {
+  std::string key = {};     ///< Lock::key.
+  Revision token = 0;       ///< Lock::fencing_token.
+  uint64_t cluster_id = 0;  ///< The cluster that granted the lock.
+};
+
 /// A change of one key.
 struct Event {
   bool deleted = false;  ///< False for a put.

@@ -8,6 +8,11 @@ target_link_libraries(library_scenarios PRIVATE kv_client)
 kv_fast_build(library_scenarios ON)
 add_dependencies(programs library_scenarios)
 
+add_executable(conformance_driver EXCLUDE_FROM_ALL system/conformance/drivers/cpp/driver.cc)
+target_link_libraries(conformance_driver PRIVATE kv_flags kv_client nlohmann_json::nlohmann_json)
+kv_fast_build(conformance_driver ON)
+add_dependencies(programs conformance_driver)
+
 # Adds the library kv_NAME, which several test programs use. Catch2's macros take long to optimize, so
 # test code is optimized only if LONG says that it runs for a long time.
 function(kv_test_library NAME)

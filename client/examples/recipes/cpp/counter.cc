@@ -1,31 +1,24 @@
-// Reads the name of an order from each line, and gives each order the next number exactly once.
-#include "common.h"
+// Increments /app/counter exactly once for each line of its input, and prints the new number.
+#include <kvd/client.h>
 
-constexpr char kCounter[] = "/app/counter";
+#include <iostream>
 
-absl::StatusOr<std::string> NumberOf(const kvd::Client& client, const std::string& order) {
-  using kvd::KeyRange, kvd::Op;
-  while (true) {
-    const auto read =
-        client.Commit({.then = {Op::Get(KeyRange::Key(order)), Op::Get(KeyRange::Key(kCounter))}});
-    if (!read.ok()) return read.status();
-    kvd::KeyValue counter{.value = "0"};  // A missing key has the revision 0.
-    for (const kvd::KeyValue& found : read->found) {
-      if (found.key == order) return found.value;  // An earlier attempt was applied.
-      counter = found;
+absl::Status Count(const kvd::Client& client) {
+  for (std::string line; std::getline(std::cin, line);) {
+    auto number = client.Increment("/app/counter");
+    // kUnavailable means that nothing was changed, so another call can't count twice.
+    while (kvd::KindOf(number.status()) == kvd::ErrorKind::kUnavailable) {
+      number = client.Increment("/app/counter");
     }
-    std::string next = std::to_string(std::stoll(counter.value) + 1);
-    const auto written =
-        client.Commit({.when = {kvd::Compare::ModRevision(kCounter, counter.mod_revision)},
-                       .then = {Op::Put(kCounter, next), Op::Put(order, next)}});
-    if (!written.ok()) return written.status();
-    if (written->succeeded) return next;
+    if (!number.ok()) return number.status();
+    std::cout << *number << "\n" << std::flush;
   }
+  return absl::OkStatus();
 }
 
 int main() {
-  const kvd::Client client = Connect();
-  for (std::string name; std::getline(std::cin, name);) {
-    std::cout << Retry([&] { return NumberOf(client, "/app/orders/" + name); }) << "\n";
-  }
+  const auto client = kvd::Client::FromEnvironment();
+  const absl::Status status = client.ok() ? Count(*client) : client.status();
+  if (!status.ok()) std::cerr << status << "\n";
+  return status.ok() ? 0 : 1;
 }

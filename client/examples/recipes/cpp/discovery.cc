@@ -1,24 +1,23 @@
-// `discovery ADDRESS` registers an instance while it runs. `discovery` lists the instances.
-#include "common.h"
+// `discovery ADDRESS` keeps this instance registered under /app/instances/ while it runs.
+#include <kvd/lease.h>
 
-constexpr char kPrefix[] = "/app/instances/";
+#include <iostream>
 
 absl::Status Register(const kvd::Client& client, const std::string& address) {
-  const kvd::Lease lease = Retry([&] { return kvd::Lease::Grant(client, absl::Seconds(10)); });
+  const auto lease = kvd::Lease::Grant(client, absl::Seconds(10));
+  if (!lease.ok()) return lease.status();
   // Each lease has its own key, so a delayed put cannot replace a newer registration.
-  const auto put = client.Put(kPrefix + std::to_string(lease.id()), address, lease.id());
-  if (!put.ok()) return put.status();
-  std::cout << "registered\n";
-  lease.AwaitLoss();
-  return absl::AbortedError("the lease is lost");
+  const std::string key = "/app/instances/" + std::to_string(lease->id());
+  if (auto put = client.Put(key, address, lease->id()); !put.ok()) return put.status();
+  std::cout << "registered\n" << std::flush;
+  lease->AwaitLoss();
+  return absl::OkStatus();
 }
 
 int main(int argc, char** argv) {
-  const kvd::Client client = Connect();
-  if (argc > 1) {
-    while (true) PauseOrExit(Register(client, argv[1]));
-  }
-  const kvd::Txn read{.then = {kvd::Op::Get(kvd::KeyRange::Prefix(kPrefix))}};
-  const kvd::TxnResult list = Retry([&] { return client.Commit(read); });
-  for (const kvd::KeyValue& pair : list.found) std::cout << pair.value << "\n";
+  const auto client = kvd::Client::FromEnvironment();
+  auto status = argc == 2 ? client.status() : absl::InvalidArgumentError("expected an ADDRESS");
+  while (client.ok() && !kvd::IsPermanent(status)) status = Register(*client, argv[1]);
+  std::cerr << status << "\n";
+  return 1;
 }

@@ -1,20 +1,23 @@
-// `election NAME` campaigns for leadership. The leader writes its name to /app/work every second.
-#include "common.h"
+// `election NAME` campaigns for leadership. While it leads, /app/leader holds its name.
+#include <kvd/lock.h>
+
+#include <iostream>
 
 absl::Status Lead(const kvd::Client& client, const std::string& name) {
-  // The leader is the holder of a lock. The destructor resigns.
-  const auto lock = kvd::Lock::Acquire(client, "/app/election", {.value = name});
+  const auto lock = kvd::Lock::Acquire(client, "/app/election");
   if (!lock.ok()) return lock.status();
-  const kvd::Txn work{.when = {lock->StillHeld()}, .then = {kvd::Op::Put("/app/work", name)}};
-  while (Retry([&] { return client.Commit(work); }).succeeded) {
-    std::cout << "working as the leader\n";
-    if (lock->AwaitLoss(absl::Seconds(1))) break;
-  }
-  return absl::AbortedError("the leadership is lost");
+  const kvd::PutOptions while_leading{.lease = lock->lease().id(), .fence = lock->fence()};
+  if (auto put = client.Put("/app/leader", name, while_leading); !put.ok()) return put.status();
+  std::cout << "leading\n" << std::flush;
+  lock->AwaitLoss();
+  std::cout << "deposed\n" << std::flush;
+  return absl::OkStatus();
 }
 
 int main(int argc, char** argv) {
-  if (argc != 2) Exit(absl::InvalidArgumentError("usage: election NAME"));
-  const kvd::Client client = Connect();
-  while (true) PauseOrExit(Lead(client, argv[1]));
+  const auto client = kvd::Client::FromEnvironment();
+  auto status = argc == 2 ? client.status() : absl::InvalidArgumentError("expected a NAME");
+  while (client.ok() && !kvd::IsPermanent(status)) status = Lead(*client, argv[1]);
+  std::cerr << status << "\n";
+  return 1;
 }

@@ -1,16 +1,22 @@
 // Takes a lock, reads a line, and writes it to /app/report only if it still holds the lock.
-#include "common.h"
+#include <kvd/lock.h>
+
+#include <iostream>
+
+absl::Status Report(const kvd::Client& client) {
+  const auto lock = kvd::Lock::Acquire(client, "/app/lock");  // The destructor releases it.
+  if (!lock.ok()) return lock.status();
+  std::cout << "locked with token " << lock->fencing_token() << "\n" << std::flush;
+  std::string line;
+  std::getline(std::cin, line);  // This stands for work during which the lock may be lost.
+  const auto put = client.Put("/app/report", line, {.fence = lock->fence()});
+  if (put.ok()) std::cout << "written\n" << std::flush;
+  return put.status();
+}
 
 int main() {
-  const kvd::Client client = Connect();
-  const kvd::Lock lock = Retry([&] { return kvd::Lock::Acquire(client, "/app/lock"); });
-  std::cout << "locked with token " << lock.fencing_token() << "\n";
-
-  std::string line;
-  std::getline(std::cin, line);  // This stands for work that may take longer than the lease lasts.
-
-  const kvd::Txn write{.when = {lock.StillHeld()}, .then = {kvd::Op::Put("/app/report", line)}};
-  const bool held = Retry([&] { return client.Commit(write); }).succeeded;
-  if (!held) Exit(absl::AbortedError("the lock is lost"));
-  std::cout << "written\n";
-}  // The destructor releases the lock.
+  const auto client = kvd::Client::FromEnvironment();
+  const absl::Status status = client.ok() ? Report(*client) : client.status();
+  if (!status.ok()) std::cerr << status << "\n";
+  return status.ok() ? 0 : 1;
+}

@@ -8,23 +8,27 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
+import time
+import unittest.mock
 
 import pytest
 
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, ROOT, TIMEOUT
-from kvdtest.printed import blocks
-from kvdtest.programs import download, python_with_grpc
+from kvdtest.programs import download
 
 pytestmark = [pytest.mark.needs("go"), pytest.mark.xdist_group("examples")]
 
 LANGUAGES = "cpp", "go", "python"
+RECIPES = "config", "discovery", "counter", "lock", "election"
 SOURCE = ROOT / "client/examples/recipes"
 
 
@@ -35,19 +39,10 @@ def commands():
         download(["go", "mod", "download"], SOURCE / "go", "the modules of go.mod")
         build = ["go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", folder, "./..."]
         subprocess.run(build, cwd=SOURCE / "go", check=True)
-        python = python_with_grpc()
-        shutil.copytree(SOURCE / "python", f"{folder}/build/recipes")
-        os.symlink(ROOT / "proto", f"{folder}/proto")
-        (generate,) = (
-            line
-            for line in "".join(blocks("docs/develop/recipes.md", "Run the examples")).split("\n")
-            if "protoc" in line
-        )
-        subprocess.run(generate, shell=True, cwd=folder, env={"PATH": os.path.dirname(python)}, check=True)
         yield {
             "cpp": [f"{BIN}/recipe_{{}}"],
             "go": [f"{folder}/{{}}"],
-            "python": [python, f"{folder}/build/recipes/{{}}.py"],
+            "python": ["env", f"PYTHONPATH={ROOT}/client/python/src", sys.executable, f"{SOURCE}/python/{{}}.py"],
         }
 
 
@@ -71,19 +66,21 @@ class Program:
     def enter(self, *lines):
         print(*lines, sep="\n", file=self.process.stdin, flush=True)
 
-    def finish(self, status=0):
+    def finish(self, fails=False):
         self.process.stdin.close()
-        assert self.process.wait(TIMEOUT) == status, self.language
+        assert (self.process.wait(TIMEOUT) != 0) == fails, self.language
         return self.lines()
 
 
 @pytest.fixture
 def start(commands, stack):
-    """Starts a recipe in each language. With `named`, its argument is the language."""
-    return lambda recipe, named=False, languages=LANGUAGES: [
-        Program(stack, language, [word.format(recipe) for word in commands[language]] + [language] * named)
-        for language in languages
-    ]
+    """Starts a recipe in each language. If it takes an argument, that is the language."""
+
+    def start_one(recipe, language):
+        arguments = [language] if recipe in ("discovery", "election") else []
+        return Program(stack, language, [word.format(recipe) for word in commands[language]] + arguments)
+
+    return lambda recipe, languages=LANGUAGES: [start_one(recipe, language) for language in languages]
 
 
 @pytest.fixture
@@ -125,6 +122,13 @@ def revoke(cluster, pair):
     cluster.kvctl("lease", "revoke", f"{pair['lease']:x}")
 
 
+def test_each_recipe_has_at_most_25_lines():
+    patterns = "cpp/{}.cc", "go/{}/main.go", "python/{}.py"
+    files = {SOURCE / pattern.format(recipe) for pattern in patterns for recipe in RECIPES}
+    assert [file for file in files if len(file.read_text().splitlines()) > 25] == []
+    assert {file for file in SOURCE.rglob("*") if file.suffix in (".cc", ".h", ".go", ".py")} == files, "no helpers"
+
+
 def test_configuration_follows_transactions_and_survives_a_compaction(cluster, start):
     states = set()
 
@@ -161,7 +165,7 @@ def test_configuration_follows_transactions_and_survives_a_compaction(cluster, s
 
 
 def test_an_instance_registers_again_after_it_has_lost_its_lease(cluster, start):
-    programs = start("discovery", named=True)
+    programs = start("discovery")
     for program in programs:
         program.await_lines(1)
     with leader_killed(cluster):
@@ -169,24 +173,26 @@ def test_an_instance_registers_again_after_it_has_lost_its_lease(cluster, start)
             revoke(cluster, pair)
         for program in programs:
             program.await_lines(2)
-        for program in start("discovery"):
-            assert set(program.finish()) == set(LANGUAGES)
+            assert set(program.lines()) == {"registered"}
+        instances = pairs(cluster, "/app/instances/")
+    assert {pair["value"] for pair in instances} == set(LANGUAGES)
+    assert all(base64.b64decode(pair["key"]) == b"/app/instances/%d" % pair["lease"] for pair in instances)
 
 
-def test_each_order_gets_one_number_without_gaps(cluster, start):
+def test_each_increment_gets_one_number_without_gaps(cluster, start):
     programs = start("counter")
     for program in programs:
-        program.enter("shared")
+        program.enter("")
         program.await_lines(1)
     leader = cluster.leader()
     for program in programs:
-        program.enter(*(f"{program.language}-{number}" for number in range(20)))
+        program.enter(*[""] * 100)
     programs[0].await_lines(3)
     leader.kill()
     for program in programs:
-        program.enter(f"{program.language}-last")
-    assert sorted(int(line) for program in programs for line in program.finish()) == [1, 1, *range(1, 65)]
-    assert values(cluster, "/app/orders/") == [str(number) for number in range(1, 65)]
+        program.enter("")
+    assert sorted(int(line) for program in programs for line in program.finish()) == list(range(1, 307))
+    assert values(cluster, "/app/counter") == ["306"]
 
 
 class LosingProxy:
@@ -219,14 +225,14 @@ class LosingProxy:
 
 def test_an_increment_whose_response_is_lost_counts_once(new_cluster, start, stack):
     cluster = new_cluster(1).start()
-    cluster.kvctl("put", "/app/counter", "7000000")
-    for number, language in enumerate(LANGUAGES, 7000001):
-        proxy = LosingProxy(stack, cluster.members[0], b"%d" % number)
+    for number, language in enumerate(LANGUAGES, 1):
+        proxy = LosingProxy(stack, cluster.members[0], b"/app/counter")
         os.environ["KVCTL_ENDPOINTS"] = proxy.endpoint
         (program,) = start("counter", languages=[language])
-        program.enter(language)
-        await_condition("the increment", lambda: values(cluster, f"/app/orders/{language}"))
-        proxy.muted.shutdown(socket.SHUT_RDWR)
+        program.enter("")
+        await_condition("the increment", lambda: values(cluster, "/app/counter") == [str(number)])
+        with contextlib.suppress(OSError):  # The program may have given up on that connection already.
+            proxy.muted.shutdown(socket.SHUT_RDWR)
         assert program.finish() == values(cluster, "/app/counter") == [str(number)]
 
 
@@ -242,8 +248,8 @@ def test_only_the_holder_of_the_lock_writes(cluster, start, lease):
         if lease == "revoked":
             revoke(cluster, own)
             holder.enter(holder.language)
-            holder.finish(status=1)
-            assert "the lock is lost" in holder.errors.read_text()
+            assert holder.finish(fails=True)[1:] == []
+            assert re.search(r"lock .*(lost|no longer held)", holder.errors.read_text())
             assert values(cluster, "/app/report") == []
             continue
         with leader_killed(cluster):
@@ -253,48 +259,69 @@ def test_only_the_holder_of_the_lock_writes(cluster, start, lease):
             assert values(cluster, "/app/report") == [holder.language]
 
 
-def test_a_deposed_leader_stops_its_work_and_campaigns_again(cluster, start):
-    programs = {program.language: program for program in start("election", named=True)}
+def test_a_deposed_leader_campaigns_again(cluster, start):
+    programs = {program.language: program for program in start("election")}
 
-    def await_candidates():
-        await_condition("all candidates", lambda: sorted(values(cluster, "/app/election/")) == sorted(LANGUAGES))
+    def settled_leader():
+        queue, published = pairs(cluster, "/app/election/"), pairs(cluster, "/app/leader")
+        is_settled = len(queue) == len(programs) and [pair["lease"] for pair in published] == [queue[0]["lease"]]
+        return is_settled and (programs[published[0]["value"]], queue[0])
 
-    def working_leader():
-        first = pairs(cluster, "/app/election/")[0]
-        return values(cluster, "/app/work") == [first["value"]] and first
-
-    await_candidates()
+    await_condition("a leader", settled_leader)
     cluster.leader().kill()
     deposed = set()
     while deposed != set(LANGUAGES):
-        leader = await_condition("a working leader", working_leader)
+        leader, own = await_condition("a leader", settled_leader)
+        await_condition("its announcement", lambda: leader.lines()[-1:] == ["leading"])
+        count = len(leader.lines())
         # Its lease stays, so the renewals tell it nothing.
-        cluster.kvctl("del", base64.b64decode(leader["key"]).decode())
-        await_candidates()
-        assert "the leadership is lost" in programs[leader["value"]].errors.read_text()
-        deposed.add(leader["value"])
+        cluster.kvctl("del", base64.b64decode(own["key"]).decode())
+        leader.await_lines(count + 1)
+        assert leader.lines()[count] == "deposed"
+        deposed.add(leader.language)
 
 
-def test_a_wrong_password_and_a_missing_permission_are_not_retried(cluster, start):
-    cluster.kvctl("--user=root", "user", "add", "other:secret")
-    del os.environ["KVCTL_PASSWORD_FILE"]
-    for login, error in ("app:wrong", "authentication failed"), ("other:secret", "permission denied"):
-        os.environ["KVCTL_USER"] = login
-        for program in start("lock"):
-            assert program.finish(status=1) == []
-            assert error in program.errors.read_text()
+def test_the_long_running_recipes_outlast_an_outage(new_cluster, start):
+    cluster = new_cluster(1).start()
+    cluster.kvctl("put", "/app/config/a", "1")
+    (member,) = cluster.members
+    member.kill()
+    with unittest.mock.patch.dict(os.environ, KVCTL_ENDPOINTS=member.endpoint, KVCTL_COMMAND_TIMEOUT="500ms"):
+        configs, instances, candidates = start("config"), start("discovery"), start("election")
+    time.sleep(2)  # The outage lasts for several timeouts.
+    cluster.start()
+    for program in configs + instances:
+        program.await_lines(1)
+    await_condition("a leader", lambda: any("leading" in program.lines() for program in candidates))
+    assert all(program.process.poll() is None for program in configs + instances + candidates)
 
 
-def test_the_cpp_client_notices_a_new_cluster_at_the_same_address(new_cluster, start):
+@pytest.mark.parametrize("login, error", [("app:wrong", "invalid user"), ("other:secret", "permission denied")])
+def test_a_wrong_password_and_a_missing_permission_are_not_retried(new_cluster, start, login, error):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
+    for user in "root", "app", "other":
+        cluster.kvctl("user", "add", f"{user}:secret")
+    cluster.kvctl("auth", "enable")
+    os.environ.update(KVCTL_ENDPOINTS=cluster.endpoints, KVCTL_USER=login)
+    for recipe in RECIPES:
+        for program in start(recipe):
+            if recipe == "counter":
+                program.enter("")
+            assert program.finish(fails=True) == []
+            assert error in program.errors.read_text().lower()
+
+
+def test_configuration_notices_a_new_cluster_at_the_same_address(new_cluster, start):
     cluster = new_cluster(1).start()
     (member,) = cluster.members
     os.environ["KVCTL_ENDPOINTS"] = member.endpoint
-    (program,) = start("config", languages=["cpp"])
-    for count in 1, 2:
-        program.await_lines(count)
-        cluster.kvctl("put", "/app/config/a", "old")
-    program.await_lines(3)
+    programs = start("config")
+    for count in 1, 2, 3:
+        for program in programs:
+            program.await_lines(count)
+        cluster.kvctl("put", "/app/config/a", f"old{count}")
     member.kill()
     shutil.rmtree(member.data_dir)
     cluster.start().kvctl("put", "/app/config/b", "new")
-    await_condition("the new settings", lambda: program.lines()[-1] == "settings: /app/config/b=new")
+    for program in programs:
+        await_condition("the new settings", lambda: program.lines()[-1] == "settings: /app/config/b=new")

@@ -1,26 +1,18 @@
-"""`discovery.py ADDRESS` registers an instance while it runs. `discovery.py` lists the instances."""
+"""`discovery.py ADDRESS` keeps this instance registered under /app/instances/ while it runs."""
 
 import sys
+from contextlib import suppress
 
-from common import Client, Lease, retry
-from etcd import rpc_pb2 as pb
-from etcd.rpc_pb2_grpc import KVStub
+import kvd
 
-PREFIX = b"/app/instances/"
+if len(sys.argv) != 2:
+    sys.exit("usage: discovery.py ADDRESS")
 
-
-def register(client, address):
-    with Lease(client) as lease:
-        # Each lease has its own key, so a delayed put cannot replace a newer registration.
-        key = PREFIX + b"%d" % lease.id
-        client.call(KVStub, "Put", pb.PutRequest(key=key, value=address, lease=lease.id))
-        print("registered", flush=True)
-        lease.lost.wait()
-        print("the lease is lost", file=sys.stderr)
-
-
-client = Client()
-while len(sys.argv) > 1:
-    retry(register, client, sys.argv[1].encode())
-for pair in retry(client.get_prefix, PREFIX).kvs:
-    print(pair.value.decode())
+with kvd.connect() as kv:
+    while True:
+        # An outage causes these errors. Any other, such as a wrong password, ends the program.
+        with suppress(kvd.Unavailable, kvd.OutcomeUnknown, kvd.LeaseLost), kv.lease(ttl=10) as lease:
+            # Each lease has its own key, so a delayed put can't replace a newer registration.
+            kv.put(f"/app/instances/{lease.id}", sys.argv[1], lease=lease)
+            print("registered", flush=True)
+            lease.wait_lost()

@@ -1,12 +1,12 @@
-"""Tests the examples for the kvd.v1 API in client/examples, the tutorial and the service config.
+"""Runs the programs of the tutorial, Concepts and the section on stubs, and tests the service config.
 
-Generates the code from proto/kvd/v1/kv.proto, as the examples' page describes. If the toolchain or
-the packages are not available, the test is skipped.
+If the toolchain or the packages are not available, the test is skipped.
 """
 
 import os
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -14,103 +14,63 @@ from kvdtest.environment import BIN, ROOT
 from kvdtest.printed import blocks
 from kvdtest.programs import download, python_with_grpc
 
-SOURCE = ROOT / "client/examples"
-PROTO = "kvd/v1/kv.proto"
+TUTORIAL = "docs/develop/tutorial.md"
 
 
-def make_cpp(_):
-    return [str(BIN / "greet")], "C++", {}
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
+    os.environ["KVCTL_ENDPOINTS"] = cluster.endpoints
+    return cluster
 
 
-def make_python(folder):
-    python = python_with_grpc()
-    subprocess.run(
-        [python, "-m", "grpc_tools.protoc", "-I", str(ROOT / "proto"), "--python_out=.", "--grpc_python_out=.", PROTO],
-        cwd=folder,
-        check=True,
+@pytest.mark.parametrize("language", ["Python", pytest.param("Go", marks=pytest.mark.needs("go"))])
+def test_the_tutorial_runs_as_printed_in_a_directory_outside_the_checkout(folder, cluster, language):
+    """Nothing is installed beforehand, so this also checks the dependencies that each library declares."""
+    (commands,), (output,) = blocks(TUTORIAL, language), blocks(TUTORIAL, "Output")
+    if language == "Go":
+        download(["go", "mod", "download"], ROOT / "client/go", "the modules of go.mod")
+    (folder / "own").mkdir()
+    os.environ.pop("PYTHONPATH", None)
+    # The second run finds the keys of the first.
+    again = f"""kvctl user add root:secret >&2; kvctl auth enable >&2
+        KVCTL_USER=root KVCTL_PASSWORD=secret {commands.splitlines()[-1]}"""
+    environment = os.environ | {"CHECKOUT": str(ROOT), "PATH": f"{BIN}:{os.environ['PATH']}"}
+    assert (
+        subprocess.check_output(["bash", "-ec", commands + again], cwd=folder / "own", env=environment, text=True)
+        == output * 2
     )
-    return [python, str(SOURCE / "greet.py")], "Python", {"PYTHONPATH": str(folder)}
 
 
-def make_go(folder):
-    source = shutil.copytree(SOURCE / "go", folder / "go")
-    download(["go", "mod", "download"], source, "the modules of go.mod")
-    environment = os.environ | {"GOBIN": str(folder / "bin")}
-    subprocess.run(
-        [
-            "go",
-            "install",
-            "google.golang.org/protobuf/cmd/protoc-gen-go",
-            "google.golang.org/grpc/cmd/protoc-gen-go-grpc",
-        ],
-        cwd=source,
-        env=environment,
-        check=True,
-    )
-    options = ["--go_out=.", "--go-grpc_out=."]
-    path = f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}"
-    subprocess.run(
-        ["protoc", "-I", str(ROOT / "proto"), *options, PROTO], cwd=source, env=os.environ | {"PATH": path}, check=True
-    )
-    subprocess.run(["go", "build", "-o", "greet", "."], cwd=source, check=True)
-    return [str(source / "greet")], "Go", {}
+def test_the_batch_of_the_concepts_page(cluster):
+    (batch,) = (block for block in blocks("docs/develop/concepts.md", "Transactions") if "kv.batch" in block)
+    cluster.kvctl("put", "/app/standby", "db2")
+    environment = os.environ | {"PYTHONPATH": str(ROOT / "client/python/src")}
+    subprocess.run([sys.executable, "-c", f"import kvd\nkv = kvd.connect()\n{batch}"], env=environment, check=True)
+    assert cluster.kvctl("get", "/app/", "--prefix").stdout.split() == ["/app/host", "db2", "/app/port", "5433"]
 
 
-@pytest.mark.parametrize(
-    "make",
-    [
-        pytest.param(make_cpp, id="cpp", marks=pytest.mark.core),
-        pytest.param(make_python, id="python", marks=pytest.mark.xdist_group("examples")),
-        pytest.param(make_go, id="go", marks=pytest.mark.needs("go")),
-    ],
-)
-def test_the_example_greets(folder, new_cluster, make):
-    command, language, environment = make(folder)
-    cluster = new_cluster(1).start()
-    environment = os.environ | environment | {"KVD_ENDPOINT": cluster.members[0].endpoint}
-    said = subprocess.run(command, env=environment, capture_output=True, text=True)
-    assert (said.returncode, said.stdout) == (0, f"hello from {language}\n"), said
-    assert cluster.kvctl("get", "greeting").stdout + "\n" == said.stdout
+@pytest.mark.core
+def test_the_cpp_stubs_greet(cluster):
+    said = subprocess.check_output([BIN / "greet"], env=os.environ | {"KVD_ENDPOINT": cluster.endpoints}, text=True)
+    assert said == cluster.kvctl("get", "greeting").stdout + "\n" == "hello from C++\n"
 
 
-@pytest.mark.xdist_group("examples")
-def test_the_program_in_the_readme_runs(folder, new_cluster):
-    (python, _), _, environment = make_python(folder)
-    (program,) = blocks("README.md", "Write a client")
-    program = program.replace("127.0.0.1:2379", new_cluster(1).start().members[0].endpoint)
-    said = subprocess.run([python, "-c", program], env=os.environ | environment, capture_output=True, text=True)
-    assert (said.returncode, said.stdout) == (0, "hello\n"), said
+@pytest.mark.needs("node", "npm")
+def test_the_node_program_avoids_both_traps(folder, cluster):
+    source = shutil.copytree(ROOT / "tests/system/compat/node", folder / "node")
+    download(["npm", "ci", "--no-audit", "--no-fund"], source, "the packages of package-lock.json")
+    shutil.copy(ROOT / "proto/kvd/v1/kv.proto", source)
+    program = blocks("docs/develop/clients.md", "Generate stubs")[0].replace("127.0.0.1:2379", cluster.endpoints)
 
+    def run(text):
+        printed = subprocess.check_output(["node", "-e", text], cwd=source, text=True)
+        return printed.strip(), subprocess.check_output([BIN / "kvctl", "get", "greeting"])
 
-@pytest.mark.parametrize(
-    "language",
-    [
-        pytest.param("Python", marks=pytest.mark.xdist_group("examples")),
-        pytest.param("Go", marks=pytest.mark.needs("go")),
-    ],
-)
-def test_the_tutorial_runs_as_printed(folder, new_cluster, language):
-    environment = dict(os.environ)
-    if language == "Python":
-        environment["PATH"] = os.path.dirname(python_with_grpc()) + os.pathsep + os.environ["PATH"]
-    else:
-        download(["go", "mod", "download"], SOURCE / "go", "the modules of go.mod")
-    for name in "client", "proto":
-        (folder / name).symlink_to(ROOT / name)
-    (commands,), (output,) = blocks("docs/develop/tutorial.md", language), blocks("docs/develop/tutorial.md", "Output")
-    cluster = new_cluster(1).start()
-    environment["KVD_ENDPOINT"] = cluster.members[0].endpoint
-
-    def run(**login):
-        said = subprocess.run(
-            ["bash", "-ec", commands], cwd=folder, env=environment | login, capture_output=True, text=True
-        )
-        assert (said.returncode, said.stdout) == (0, output), said
-
-    run()
-    cluster.kvctl("user", "add", "root:secret")
-    cluster.kvctl("auth", "enable")
-    run(KVD_USER="root", KVD_PASSWORD="secret")
+    assert run(program) == ("2", b"blue")
+    assert not run(program)[0].isdigit(), "the key exists, so the condition must fail"
+    trapped = program.replace("keepCase: true, ", "").replace("Buffer.from('blue')", "'blue'")
+    assert run(trapped) == ("3", b"\x6e\x5b\x9e")
 
 
 # Calls each method that its arguments name on a server that fails the first attempt, and prints the outcome.

@@ -1,4 +1,4 @@
-"""Runs the commands of the first pages as they are printed: README.md, docs/getting-started/local-cluster.md, docs/develop/concepts.md and docs/operate/security.md.
+"""Runs the commands of the first pages as they are printed: the README, the tour, the tutorial, Concepts and Security.
 
 The pages name fixed ports. So each test has a shell with its own network, whose processes all end with it.
 `./dev up` is the real one, but it finds the programs of KVD_BIN already built.
@@ -18,8 +18,10 @@ from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, ROOT, TOLERATE_SLOW_MEMBERS
 from kvdtest.namespaces import NAMESPACES, require_namespaces
 from kvdtest.printed import blocks, transcript
+from kvdtest.programs import download
 
 ISOLATED = (*NAMESPACES, "--pid", "--mount-proc", "--kill-child")
+PYTHON = f"PYTHONPATH={ROOT}/client/python/src {sys.executable}"
 
 
 class Shell:
@@ -83,6 +85,38 @@ def test_readme(shell):
     (commands,) = blocks("README.md", "Try it")
     assert re.search("OK\nhello$", shell.succeed(commands))
     assert "<title>" in shell.succeed("curl --silent --fail http://127.0.0.1:2379/ui/")
+    # This network has no package registry, so python_package_test.py runs the command that installs the library.
+    _, program = blocks("README.md", "Write a client")
+    (shell.folder / "program.py").write_text(program)
+    assert shell.succeed(f"{PYTHON} ../program.py") == program.rsplit("# ", 1)[1]
+
+
+@pytest.mark.needs("go")
+def test_the_flags_of_the_tutorial_survive_its_failures(shell):
+    page = "docs/develop/tutorial.md"
+    python, go = blocks(page, "Serve flags from a cache")
+    (shell.folder / "flags.py").write_text(python)
+    (shell.folder / "flags.go").write_text(go)
+    download(["go", "mod", "download"], ROOT / "client/go", "the modules of go.mod")
+    build = ["go", "build", "-ldflags=-s -w", "-o", shell.folder / "flags", shell.folder / "flags.go"]
+    subprocess.run(build, cwd=ROOT / "client/go", check=True)
+    shell.enter_checkout()
+    shell.succeed("./dev up\n" + blocks(page, "Tutorial: kvd in Python and Go")[0])
+    shell.succeed(f"touch ../python.out ../go.out; {PYTHON} ../flags.py &>../python.out & ../flags &>../go.out &")
+    outputs = shell.folder / "python.out", shell.folder / "go.out"
+
+    def await_new_lines(value):
+        for output in outputs:
+            seen = len(output.read_text())
+            await_condition(f"{value} in {output.name}", lambda: f"dark: {value} " in output.read_text()[seen:])
+
+    await_new_lines("unset")
+    for commands in blocks(page, "Test a failure"):
+        shell.succeed(commands)
+        await_new_lines("on")
+    shell.succeed("./dev up; kvctl put /flags/dark off")
+    await_new_lines("off")
+    assert all(line.startswith("dark: ") for output in outputs for line in output.read_text().splitlines())
 
 
 @pytest.mark.needs("etcdctl")

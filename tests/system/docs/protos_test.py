@@ -21,7 +21,7 @@ INTRODUCTION = """\
 <!-- Generated. Change proto/kvd/v1, and run: KVD_REWRITE=1 pytest tests/system/docs/protos_test.py -->
 
 kvd serves these gRPC services on its client port: [KV](#kv), [Quotas](#quotas), [Admin](#admin) and [Browse](#browse).
-Applications need only KV, which the [tutorial](../develop/tutorial.md) introduces.
+Applications need only KV, which the [client libraries](../develop/clients.md) wrap.
 """
 METHOD_COMMENT = re.compile(r".+\n\nErrors:( Only the common ones\.|(\n- [A-Z_]+: [^\n]+)+)\n\nRetry: .+", re.S)
 

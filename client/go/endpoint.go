@@ -53,6 +53,9 @@ func parseEndpoint(name string, tlsByDefault bool) (endpoint, bool) {
 	if err != nil || u.Host == "" || u.User != nil || u.Scheme == "" && u.Path != "" {
 		return endpoint{}, false
 	}
+	if u.Host[0] != '[' && strings.ContainsAny(u.Hostname(), ":;") { // Probably a list with another separator.
+		return endpoint{}, false
+	}
 	port := cmp.Or(u.Port(), "2379")
 	number, err := strconv.ParseUint(port, 10, 16)
 	useTLS, known := map[string]bool{"": tlsByDefault, "http": false, "https": true}[u.Scheme]

@@ -46,12 +46,16 @@ func (f *failure) inDoubt() bool {
 func (f *failure) String() string { return f.endpoint + ": " + f.message }
 
 func (f *failure) asError() *Error {
-	e := &Error{Details: f.details, message: f.message + " (at " + f.endpoint + ")"}
+	message := f.message
+	switch {
+	case f.code == codes.Unimplemented:
+		message = "this call needs cluster version 5; upgrade all members to kvd 0.5 or later: " + message
+	case f.details.GetReason() == pb.ErrorDetails_REASON_CREDENTIALS_MISSING: // The member's advice is for bare stubs.
+		message = "the cluster needs credentials; use WithUser or WithTokenFile, or set KVCTL_USER or KVCTL_TOKEN_FILE"
+	}
+	e := &Error{Details: f.details, message: message + " (at " + f.endpoint + ")"}
 	if e.matches = errorsByReason[f.details.GetReason()]; e.matches == nil {
 		e.matches = errorsByCode[f.code]
-	}
-	if f.code == codes.Unimplemented {
-		e.message = "this call needs cluster version 5; upgrade all members to kvd 0.5 or later: " + e.message
 	}
 	return e
 }

@@ -24,7 +24,6 @@ type Lease struct {
 	client  *Client
 	id      int64
 	cluster uint64
-	ttl     time.Duration
 	lock    string // The name of the lock that the lease is for, if any.
 	ctx     context.Context
 	end     context.CancelCauseFunc
@@ -33,8 +32,9 @@ type Lease struct {
 	revokeErr error
 
 	mu       sync.Mutex
-	renewed  instant // When the last acknowledged renewal or the grant was sent.
-	renewErr string  // Why renewals have failed since then.
+	ttl      time.Duration // Only renew changes it, and so may read it without mu.
+	renewed  instant       // When the last acknowledged renewal or the grant was sent.
+	renewErr string        // Why renewals have failed since then.
 }
 
 // Lease grants a lease. The TTL must be at least one second. It is rounded up to whole seconds, and the cluster raises
@@ -63,13 +63,14 @@ func (c *Client) grant(ctx context.Context, seconds int64, lock string) (*Lease,
 		if err != nil {
 			return nil, err
 		}
+		ttl := time.Duration(response.TtlSeconds) * time.Second
 		l := &Lease{client: c, id: response.LeaseId, cluster: response.ClusterId, lock: lock, renewed: firstSent(),
-			ttl: time.Duration(response.TtlSeconds) * time.Second, revoked: make(chan struct{})}
+			ttl: ttl, revoked: make(chan struct{})}
 		l.ctx, l.end = context.WithCancelCause(context.Background())
 		if err := c.start(l.keep); err != nil {
 			return nil, err
 		}
-		if l.remaining() > l.ttl/3 {
+		if l.remaining() > ttl/3 {
 			return l, nil
 		}
 		l.lose("its grant took too long") // The caller would probably lose it at once.
@@ -180,7 +181,8 @@ func (l *Lease) renew() {
 			l.lose(otherCluster)
 		case l.Held(): // An acknowledgment that comes too late doesn't bring the lease back.
 			l.mu.Lock()
-			l.renewed, l.renewErr, pause = sent, "", backoff{}
+			l.ttl, l.renewed = time.Duration(response.TtlSeconds)*time.Second, sent
+			l.renewErr, pause = "", backoff{}
 			l.mu.Unlock()
 		}
 	}

@@ -1,44 +1,25 @@
-// "discovery ADDRESS" registers an instance while it runs. "discovery" lists the instances.
+// Keeps the address in the first argument registered under /app/instances/ while the program runs.
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"kvd"
 	"os"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"recipes/common"
 )
 
-const prefix = "/app/instances/"
-
-func register(client *clientv3.Client, address string) error {
-	session := common.NewSession(client)
-	defer session.Close()
-	ctx, cancel := context.WithTimeout(session.Ctx(), 5*time.Second)
-	defer cancel()
-	// Each lease has its own key, so a delayed put cannot replace a newer registration.
-	key := fmt.Sprint(prefix, session.Lease())
-	if _, err := client.Put(ctx, key, address, clientv3.WithLease(session.Lease())); err != nil {
-		return err
-	}
-	fmt.Println("registered")
-	<-session.Done()
-	return errors.New("the lease is lost")
-}
-
 func main() {
-	client := common.Connect()
-	for len(os.Args) > 1 {
-		common.PauseOrExit(register(client, os.Args[1]))
+	kv, err := kvd.Connect("")
+	for ctx, address := context.Background(), os.Args[1]; err == nil || kvd.IsTransient(err); {
+		var lease *kvd.Lease
+		if lease, err = kv.Lease(ctx, 10*time.Second); err == nil {
+			if _, err = kv.Put(ctx, fmt.Sprint("/app/instances/", lease.ID()), address, kvd.WithLease(lease)); err == nil {
+				fmt.Println("registered")
+				<-lease.Done()
+			}
+			lease.Release(ctx)
+		}
 	}
-	list := common.Retry(func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return client.Get(ctx, prefix, clientv3.WithPrefix())
-	})
-	for _, pair := range list.Kvs {
-		fmt.Println(string(pair.Value))
-	}
+	panic(err)
 }

@@ -1,45 +1,25 @@
-// "election NAME" campaigns for leadership. The leader writes its name to /app/work every second.
+// Campaigns for leadership, and publishes the name in the first argument as /app/leader while it leads.
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log"
+	"kvd"
 	"os"
-	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/client/v3/concurrency"
-
-	"recipes/common"
 )
 
-func lead(client *clientv3.Client, name string) error {
-	session := common.NewSession(client)
-	defer session.Close() // This also resigns.
-	election := concurrency.NewElection(session, "/app/election")
-	if err := election.Campaign(clientv3.WithRequireLeader(session.Ctx()), name); err != nil {
-		return err
-	}
-	// Campaign can succeed although the lease has just ended, so the first write needs this too.
-	isLeader := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())
-	work := func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return client.Txn(ctx).If(isLeader).Then(clientv3.OpPut("/app/work", name)).Commit()
-	}
-	for session.Ctx().Err() == nil && common.Retry(work).Succeeded {
-		fmt.Println("working as the leader")
-		time.Sleep(time.Second)
-	}
-	return errors.New("the leadership is lost")
-}
-
 func main() {
-	if len(os.Args) != 2 {
-		log.Fatal("usage: election NAME")
+	kv, err := kvd.Connect("")
+	for ctx, name := context.Background(), os.Args[1]; err == nil || kvd.IsTransient(err); {
+		var lock *kvd.Lock
+		if lock, err = kv.Lock(ctx, "/app/election"); err == nil {
+			if _, err = kv.Put(ctx, "/app/leader", name, kvd.WithLease(lock), kvd.WithFence(lock)); err == nil {
+				fmt.Println("leading")
+				<-lock.Done()
+				fmt.Println("deposed")
+			}
+			lock.Release(ctx)
+		}
 	}
-	client := common.Connect()
-	for {
-		common.PauseOrExit(lead(client, os.Args[1]))
-	}
+	panic(err)
 }

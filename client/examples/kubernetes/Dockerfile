@@ -1,10 +1,10 @@
 # Build it at the top of the checkout: docker build -f client/examples/kubernetes/Dockerfile .
 FROM debian:trixie-slim
-RUN apt-get update && apt-get install -y -q --no-install-recommends \
-    python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc
+RUN apt-get update && apt-get install -y -q --no-install-recommends ca-certificates python3-venv
 WORKDIR /app
-COPY proto/kvd/v1/kv.proto client/examples/kubernetes/greeter.py ./
-RUN protoc --python_out=. --grpc_out=. --plugin=protoc-gen-grpc=/usr/bin/grpc_python_plugin kv.proto
+COPY client/python library
+RUN python3 -m venv venv && venv/bin/pip install --no-cache-dir ./library
+COPY client/examples/kubernetes/greeter.py .
 USER 65532
 STOPSIGNAL SIGINT
-CMD ["python3", "-u", "greeter.py"]
+CMD ["venv/bin/python", "-u", "greeter.py"]

@@ -123,8 +123,14 @@ def test_a_client_leaves_a_pod_that_is_cut_off(registry, chaos_driver, options, 
     (used,) = filter(has_the_client, release.pods())
     cut_off(stack, options, release, used)
     began = time.monotonic()
-    await_condition("a failed put", lambda: "hello" not in output.readline())
-    await_condition("a put at another member", lambda: "hello" in output.readline(), timeout=90)
+
+    def stored():  # Another pod answers, because the one that is cut off has no quorum.
+        other = min(release.pods().keys() - {used})
+        found = release.shell(f"kubectl -n kvd exec {other} -- kvctl get /greeter/greeting -w json", check=False)
+        return found.returncode == 0 and json.loads(found.stdout)["kvs"][0]["mod_revision"]
+
+    before = await_condition("a leader", stored)
+    await_condition("a put at another member", lambda: stored() > before, timeout=90)
     report(f"puts succeeded again after {time.monotonic() - began:.0f} s")
 
 

@@ -127,6 +127,14 @@ class Release:
             path.chmod(0o755 if path.is_dir() else 0o644)
         self.pack(work, f"kvd-{self.version}.tgz", prefix="kvd/")
 
+    def make_wheel(self, work):
+        source = shutil.copytree(ROOT / "client/python", work / "source")
+        copy(ROOT / "LICENSE", source / "LICENSE")
+        run(sys.executable, "-m", "venv", work / "venv")
+        run(work / "venv/bin/pip", "install", "-r", HERE / "wheel-requirements.txt")
+        run(work / "venv/bin/hatchling", "build", "--target=wheel", f"--directory={self.dist}", cwd=source,
+            env=os.environ | {"SOURCE_DATE_EPOCH": str(self.time)})
+
     def make_bill_of_materials(self, work):
         if not shutil.which("syft"):
             print("warning: this build has no SBOM, so don't publish it; install syft or micromamba to get one")
@@ -158,7 +166,7 @@ def main(arguments):
     release = Release(binaries, dist)
     dist.mkdir(parents=True)
     for make in (release.make_deb, release.make_tar_archive, release.make_symbols, release.make_image,
-                 release.make_image_as_etcd, release.make_chart, release.make_bill_of_materials,
+                 release.make_image_as_etcd, release.make_chart, release.make_wheel, release.make_bill_of_materials,
                  release.make_checksums):
         with tempfile.TemporaryDirectory() as work:
             make(pathlib.Path(work))

@@ -60,11 +60,11 @@ def download(command, folder, what):
 
 
 @functools.cache
-def python_with_grpc(base=sys.executable):
-    """The path of a Python with the packages of the examples. The xdist_group "examples" installs them only once."""
+def python_with_grpc():
+    """The path of a Python with gRPC and its code generator. The xdist_group "examples" installs them only once."""
     folder = tempfile.mkdtemp(prefix="kvd-python-")
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    download([base, "-m", "venv", folder], folder, "a virtual environment")
+    download([sys.executable, "-m", "venv", folder], folder, "a virtual environment")
     install = [f"{folder}/bin/pip", "install", "--quiet", "-r", ROOT / "client/examples/requirements.txt"]
     download(install, folder, "the packages of requirements.txt")
     return f"{folder}/bin/python"

@@ -14,6 +14,7 @@ pytestmark = MARKERS
 def test_the_checksums_cover_all_files():
     checked = run("env", f"--chdir={DIST}", "sha256sum", "-c", "SHA256SUMS")
     assert checked.count(": OK\n") == len(list(DIST.iterdir())) - 1
+    assert "-py3-none-any.whl: OK\n" in checked
 
 
 def test_lintian_finds_no_error():
@@ -69,10 +70,10 @@ def test_one_member_from_installation_to_purge():
 
 
 def test_the_first_cpp_program_needs_only_the_packages():
-    program, project, build_and_run = commands("Write your first program", "docs/develop/clients.md")
+    program, project, build_and_run = commands("Write your first program", "docs/develop/cpp.md")
     with Network() as network:
         machine = network.machine("host1", boot=False)
-        in_folder(machine.disk, "cd /root; " + commands("From the Debian package", "docs/develop/clients.md")[0])
+        in_folder(machine.disk, "cd /root; " + commands("From the Debian package", "docs/develop/cpp.md")[0])
         (machine.disk / "root/hello.cc").write_text(program)
         (machine.disk / "root/CMakeLists.txt").write_text(project)
         machine.boot()

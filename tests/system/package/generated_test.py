@@ -23,8 +23,8 @@ from kvdtest.ports import free_ports
 from kvdtest.printed import assert_generated
 
 VERSION = re.search(r"project\(kvd VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
-# The version in the chart, and in the names of images and files.
-COPY = re.compile(r"(^(?:version|appVersion): |\bkvd[:_.-]|libkvd-dev_)\d+\.\d+\.\d+", re.M)
+# The version in the chart and the Python library, and in the names of images and files.
+COPY = re.compile(r"(^(?:version|appVersion): |^version = \"|\bkvd[:_.-]|libkvd-dev_)\d+\.\d+\.\d+", re.M)
 
 
 def printed(program, *arguments):
@@ -56,6 +56,7 @@ def test_everything_has_the_version_of_the_top_cmake_file():
     assert f"\n## {VERSION}" in (ROOT / "CHANGELOG.md").read_text()
     for path in (
         *(ROOT / name for name in ("helm/kvd/Chart.yaml", "packaging/compose.yaml", "Dockerfile", "README.md")),
+        ROOT / "client/python/pyproject.toml",
         ROOT / "k8s/base/statefulset.yaml",
         *ROOT.glob("docs/**/*.md"),
     ):
@@ -115,7 +116,9 @@ def test_the_manuals_have_every_flag_and_command():
 
 def test_kvd_accepts_every_line_of_its_settings_file():
     settings = re.sub(r"^#(?=[a-z])", "", manuals.config_file(BIN), flags=re.M)
-    protections = "audit-log|auth-(root-password-file|secret-name|users-file)|client-cert-allowed-cn|peer-secret-(file|name)"
+    protections = (
+        "audit-log|auth-(root-password-file|secret-name|users-file)|client-cert-allowed-cn|peer-secret-(file|name)"
+    )
     settings = re.sub(rf"^({protections}):$", "", settings, flags=re.M)  # These must not be empty.
     assert len(yaml.safe_load(settings)) > 50
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))

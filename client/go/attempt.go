@@ -27,6 +27,7 @@ const (
 // An attempt is one try of a call, on one connection.
 type attempt struct {
 	kv        pb.KVClient
+	started   time.Time
 	trailer   metadata.MD
 	peer      peer.Peer // gRPC sets this only if the request got as far as a connection.
 	responded func()    // Only for streams.
@@ -58,7 +59,6 @@ func receive[T any](a *attempt, stream grpc.ServerStreamingClient[T]) (*T, error
 
 // try makes one attempt on conn, and leaves the member if it is to blame. It returns nil on success.
 func (cs *connections) try(call context.Context, conn *connection, how shape, limit time.Duration, a *attempt, send sender) *failure {
-	started := time.Now()
 	var ctx context.Context
 	var stop func()
 	switch how {
@@ -79,8 +79,11 @@ func (cs *connections) try(call context.Context, conn *connection, how shape, li
 
 	token, err := cs.tokens.get(ctx, a)
 	if err == nil {
-		// This replaces any metadata in the caller's context, which is meant for other servers.
-		err = send(metadata.NewOutgoingContext(ctx, token.MD), a)
+		// Metadata in the caller's context is meant for other servers, so it is replaced too.
+		if _, inherited := metadata.FromOutgoingContext(ctx); inherited || token.MD != nil {
+			ctx = metadata.NewOutgoingContext(ctx, token.MD)
+		}
+		err = send(ctx, a)
 	}
 	if err == nil {
 		cs.noteResponse(conn, how == waiting)
@@ -102,9 +105,9 @@ func (cs *connections) try(call context.Context, conn *connection, how shape, li
 	case how != waiting && (f.code == codes.DeadlineExceeded || f.code == codes.Canceled && timedOut(ctx)):
 		f.code = codes.DeadlineExceeded
 		if f.details == nil {
-			f.message = "no response in " + time.Since(started).Round(time.Millisecond).String()
+			f.message = "no response in " + time.Since(a.started).Round(time.Millisecond).String()
 		}
-		cs.noteTimeout(conn, started)
+		cs.noteTimeout(conn, a.started)
 	case call.Err() != nil:
 		if f.code == codes.Canceled {
 			f.message = "no response yet"

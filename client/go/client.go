@@ -60,10 +60,14 @@ func (c *Client) start(task func()) error {
 	return nil
 }
 
-// withTimeout gives ctx the client's timeout, unless it has a deadline.
-func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return ctx, func() {}
+// deadline returns that of ctx, or else the end of the client's timeout.
+func (c *Client) deadline(ctx context.Context) time.Time {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline
 	}
-	return context.WithTimeout(ctx, c.timeout)
+	return time.Now().Add(c.timeout)
+}
+
+func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithDeadline(ctx, c.deadline(ctx))
 }

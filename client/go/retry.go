@@ -16,6 +16,8 @@ import (
 // A policy says how a call is retried.
 type policy struct {
 	shape shape
+	// deadline, if set, ends a unary call. It isn't in the context, so that a call that succeeds needs only one timer.
+	deadline time.Time
 	// tracksDoubt is for writes. Once an attempt is in doubt, only a final result ends the call with a known outcome.
 	tracksDoubt bool
 	// onFailure, if set, is told of each failed attempt.
@@ -37,11 +39,20 @@ func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 		} else if err != nil {
 			return err
 		}
-		started, a := time.Now(), &attempt{kv: conn.kv}
+		a := &attempt{kv: conn.kv, started: time.Now()}
+		if !p.deadline.IsZero() {
+			limit = min(limit, p.deadline.Sub(a.started))
+		}
 		f := c.conns.try(ctx, conn, p.shape, limit, a, send)
 		c.conns.release(conn, p.shape == waiting)
 		if f == nil {
 			return nil
+		}
+		if !p.deadline.IsZero() {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadline(ctx, p.deadline)
+			defer cancel()
+			p.deadline = time.Time{}
 		}
 		last.add(f, ctx.Err() != nil)
 		if p.onFailure != nil {
@@ -49,7 +60,7 @@ func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 		}
 
 		// A stream or wait that worked for a while starts over, because this failure is a new one.
-		if p.shape == paged && a.advanced || p.shape == waiting && time.Since(started) > maxPause {
+		if p.shape == paged && a.advanced || p.shape == waiting && time.Since(a.started) > maxPause {
 			pause, rejected = backoff{}, false
 		}
 		needsToken := f.code == codes.Unauthenticated && !f.atLogin && (!rejected || a.advanced)
@@ -112,8 +123,9 @@ type rpc[Request, Response any] func(pb.KVClient, context.Context, Request, ...g
 
 // invoke retries a unary RPC.
 func invoke[Request, Response any](ctx context.Context, c *Client, p policy, method rpc[Request, Response], request Request) (response Response, err error) {
-	ctx, cancel := c.withTimeout(ctx)
-	defer cancel()
+	if p.deadline.IsZero() {
+		p.deadline = c.deadline(ctx)
+	}
 	err = c.retry(ctx, p, func(ctx context.Context, a *attempt) (err error) {
 		response, err = method(a.kv, ctx, request, a.options()...)
 		return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
 	pb "kvd/v1"
 )
@@ -128,6 +129,20 @@ func TestOnlyLongSilenceCostsAConnection(t *testing.T) {
 	})
 }
 
+func TestTimeoutCoversTheWholeWrite(t *testing.T) {
+	for _, timeout := range []time.Duration{1500 * time.Millisecond, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			f, c := newFake(t, WithTimeout(timeout))
+			f.on("OpenSession", after(time.Second, succeed))
+			f.on("Put", hang)
+			start := time.Now()
+			_, err := c.Put(t.Context(), "k", "v")
+			expectError(t, err, ErrOutcomeUnknown, context.DeadlineExceeded)
+			expect(t, time.Since(start), timeout)
+		})
+	}
+}
+
 func TestSlowClusterStillCompletesCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(t)
@@ -164,6 +179,13 @@ func TestTokens(t *testing.T) {
 			expect(t, fmt.Sprintf("%q", tokens), test.tokens)
 		})
 	}
+	inFakeTime(t, "meant for another server", func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Get", succeed)
+		_, err := c.Get(metadata.AppendToOutgoingContext(t.Context(), "authorization", "secret"), "k")
+		check(t, err)
+		expect(t, f.received("Get")[0].token, "")
+	})
 	inFakeTime(t, "rotated file", func(t *testing.T) {
 		file := fileWith(t, "\ufeffold\r\n")
 		f, c := newFake(t, WithTokenFile(file))

@@ -28,7 +28,13 @@ def test_keys_are_text_and_values_are_bytes(kv):
 def test_arguments_are_never_ignored(kv):
     kv.put("a", "kept")
     with kv.lease(HOUR) as lease:
-        for options in {"ttl": 0}, {"ttl": -1}, {"ttl": 5, "lease": lease}, {"ttl": 5, "keep_ttl": True}, {"timeout": 0}:
+        for options in (
+            {"ttl": 0},
+            {"ttl": -1},
+            {"ttl": 5, "lease": lease},
+            {"ttl": 5, "keep_ttl": True},
+            {"timeout": 0},
+        ):
             with pytest.raises(kvd.InvalidRequest):
                 kv.put("a", "v", **options)
     with pytest.raises(TypeError, match="list of keys"):

@@ -1,4 +1,4 @@
-"""Forked children have their own identities, and leave the parent's locks alone."""
+"""A forked child has its own identity or gets a clear error, and leaves the parent's locks alone."""
 
 import os
 import subprocess
@@ -12,9 +12,17 @@ from kvdtest.environment import TIMEOUT
 pytestmark = pytest.mark.core
 
 # Each child leaves through the `with` blocks and the interpreter's normal exit.
-PROGRAM = """
+START = """
 import os, sys
 import kvd
+
+def fork(count, work):
+    children = []
+    for _ in range(count):
+        children.append(os.fork())
+        if children[-1] == 0:
+            sys.exit(work())
+    assert [os.waitpid(child, 0)[1] for child in children] == [0] * count
 
 def raises(kind, call):
     try:
@@ -22,28 +30,46 @@ def raises(kind, call):
     except kind as error:
         return "parent" in str(error)
 
-with kvd.connect(sys.argv[1], timeout=float(sys.argv[2])) as kv, kv.lock("lock", ttl=3600) as lock:
-    kv.increment("n")
-    cache, watch = kv.cache("n"), kv.watch("n")
-    children = []
-    for _ in range(4):
-        children.append(os.fork())
-        if children[-1] == 0:
-            assert not lock.held
-            assert raises(kvd.LockLost, lambda: kv.put("fenced", "child", fence=lock))
-            assert raises(kvd.Closed, lambda: cache.get("n")) and raises(kvd.Closed, lambda: next(watch))
-            lock.release()
-            for _ in range(25):
-                revision = kv.batch({f"child/{os.getpid()}": str(kv.increment("n"))})
-            kv.cache("child/").wait_for(revision)
-            sys.exit()
-    assert [os.waitpid(child, 0)[1] for child in children] == [0] * 4
-    kv.put("fenced", "parent", fence=lock)
-    assert [next(watch).pair.text for _ in range(100)] == [str(count) for count in range(2, 102)]
+with kvd.connect() as kv:
+"""
+
+WORKERS = """
+    def work():
+        for _ in range(25):
+            kv.increment("n")
+
+    with kv.watch("n") as watch, kv.cache("n") as cache, kv.lock("lock", ttl=3600):
+        kv.increment("n")
+    fork(4, work)
     print(kv.increment("n"))
 """
 
+HOLDER = """
+    def work():
+        assert not lock.held
+        assert raises(kvd.LockLost, lambda: kv.put("k", "child", fence=lock))
+        for call in lambda: cache.get("k"), lambda: next(watch), lambda: kv.get("k"), lambda: kvd.connect().get("k"):
+            assert raises(kvd.Closed, call)
+        lock.release()
 
-def test_prefork_workers(store):
-    command = [sys.executable, "-c", PROGRAM, store.endpoints, str(TIMEOUT)]
-    assert subprocess.check_output(command, env=os.environ | PYTHON_LIBRARY, text=True, timeout=2 * TIMEOUT) == "102\n"
+    cache, watch = kv.cache("k"), kv.watch("k")
+    with kv.lock("lock", ttl=3600) as lock:
+        fork(4, work)
+        cache.wait_for(kv.put("k", "parent", fence=lock))
+    print(next(watch).pair.text)
+"""
+
+
+def run(store, program):
+    variables = (
+        os.environ | PYTHON_LIBRARY | {"KVCTL_ENDPOINTS": store.endpoints, "KVCTL_COMMAND_TIMEOUT": f"{TIMEOUT}s"}
+    )
+    return subprocess.check_output([sys.executable, "-c", START + program], env=variables, text=True, timeout=TIMEOUT)
+
+
+def test_prefork_workers_have_their_own_identities(store):
+    assert run(store, WORKERS) == "102\n"
+
+
+def test_a_child_cannot_use_or_release_what_its_parent_holds(store):
+    assert run(store, HOLDER) == "parent\n"

@@ -35,7 +35,7 @@ class Cache:
         self._changed = threading.Condition()
         self._changes = 0
         self._replace(scan(Call(transport, timeout, self._scope), prefix))
-        threading.Thread(target=self._maintain, name="kvd-cache", daemon=True).start()
+        self._scope.spawn(self._maintain)
 
     @property
     def age(self) -> float:
@@ -91,7 +91,7 @@ class Cache:
 
     def close(self) -> None:
         """Stops the updates. Reads then raise Closed."""
-        self._scope.close()
+        self._scope.finish()
 
     def __getitem__(self, key: str | bytes) -> Pair:
         if pair := self.get(key):

@@ -62,7 +62,8 @@ class Client:
     effect exactly once if it returns, and not at all if it raises, except that OutcomeUnknown leaves both open. With a
     lock as its `fence`, a write raises LockLost unless that lock is still held.
 
-    A forked child can keep using the client, but not the parent's watches, caches, leases or locks.
+    A forked child can keep using the client, unless the parent had a call, watch, cache, lease or lock in progress.
+    Then its calls raise Closed, because gRPC doesn't survive such a fork.
     """
 
     def __init__(self, settings: Settings) -> None:

@@ -1,14 +1,17 @@
 """One gRPC channel to one endpoint, and the detection of a member that hangs."""
 
 import math
+import os
 import threading
 import time
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, cast
 
 import grpc
 
+from kvd._errors import Closed
 from kvd._settings import Endpoint
 from kvd.v1 import kv_pb2 as pb
 from kvd.v1.kv_pb2_grpc import KVStub
@@ -48,9 +51,10 @@ class Stream:
 
 
 class Connection:
-    """Thread-safe. The channel stays open until everyone who has retained it, including its creator, releases it."""
+    """Thread-safe. Each attempt retains it, and the channel closes once it is retired and released."""
 
     def __init__(self, endpoint: Endpoint, tls: grpc.ChannelCredentials, probe_timeout: float) -> None:
+        _check_fork()
         self.target = endpoint.target
         # The explicit scheme keeps gRPC from taking a host called "dns" or "xds" for one.
         address = self.target if self.target.startswith("unix:") else f"dns:///{self.target}"
@@ -68,20 +72,27 @@ class Connection:
         self.probe_timeout = probe_timeout
         # Reentrant, because the garbage collector may close an abandoned watch at any point.
         self._lock = threading.RLock()
-        self._users = 1
+        self.attempts = 0
+        self._is_retired = False
         self._streams: set[Stream] = set()
         self._is_supervised = False
+        _creators[self] = os.getpid()
 
     def retain(self) -> None:
         with self._lock:
-            self._users += 1
+            self.attempts += 1
 
     def release(self) -> None:
         with self._lock:
-            self._users -= 1
-            if self._users:
+            self.attempts -= 1
+            if self.attempts or not self._is_retired:
                 return
         self._channel.close()
+
+    def retire(self) -> None:
+        self.retain()
+        self._is_retired = True
+        self.release()
 
     def note_answer(self) -> None:
         self.last_heard = time.monotonic()
@@ -125,3 +136,16 @@ class Connection:
             for stream in streams:
                 if hangs or now >= stream.deadline:
                     stream.time_out()
+
+
+_creators: weakref.WeakKeyDictionary[Connection, int] = weakref.WeakKeyDictionary()
+
+
+def _check_fork() -> None:
+    """gRPC can abort a child process whose parent had a thread inside a call, even if it uses a new channel."""
+    for reference in _creators.keyrefs():
+        if (connection := reference()) and connection.attempts and _creators[connection] != os.getpid():
+            raise Closed(
+                "gRPC is unusable in this process, because its parent forked during a call or with an open watch, "
+                "cache, lease or lock; create those after the fork, or start processes with spawn or forkserver"
+            )

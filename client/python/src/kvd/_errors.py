@@ -61,4 +61,4 @@ class Unsupported(Error):
 
 
 class Closed(Error):
-    """The object was closed, or it belongs to the parent of this forked process."""
+    """The object was closed, or a fork has made it unusable."""

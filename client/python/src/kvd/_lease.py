@@ -60,7 +60,7 @@ class Lease:
         response, self._expiry = _send(Call(transport, timeout), "GrantLease", request)
         self.id, self.ttl, self._cluster_id = response.lease_id, response.ttl_seconds, response.cluster_id
         transport.leases.add(self)
-        threading.Thread(target=self._renew, name="kvd-lease", daemon=True).start()
+        self._scope.spawn(self._renew)
 
     @property
     def held(self) -> bool:
@@ -84,6 +84,7 @@ class Lease:
         self._stop()
         Call(self._transport, timeout).read("RevokeLease", pb.RevokeLeaseRequest(lease_id=self.id))
         self._is_released = True
+        self._scope.finish()
 
     def __enter__(self) -> Self:
         return self

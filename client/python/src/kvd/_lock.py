@@ -1,7 +1,6 @@
 """Locks with fencing."""
 
 import math
-import threading
 import time
 from contextlib import closing, suppress
 from typing import Self, cast
@@ -39,7 +38,7 @@ class Lock(Lease):
             try:
                 lock._fence = lock._wait(name, deadline)
                 if lock._time_left():
-                    threading.Thread(target=lock._watch_key, name="kvd-lock", daemon=True).start()
+                    lock._scope.spawn(lock._watch_key)
                     return lock
             except (LeaseLost, Closed):
                 transport.scope.check()

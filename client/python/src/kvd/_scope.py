@@ -2,6 +2,7 @@
 
 import os
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from kvd._errors import Closed
@@ -15,6 +16,7 @@ class Scope:
         self._pid = os.getpid()
         self._closed = threading.Event()
         self._call: Any = None
+        self._finishers: list[Callable[[], None]] = []
 
     @property
     def is_inherited(self) -> bool:
@@ -39,6 +41,22 @@ class Scope:
         self._call = call
         if self._closed.is_set():
             call.cancel()
+
+    def spawn(self, work: Callable[[], None]) -> None:
+        """Starts a thread, which must end soon after the scope is closed."""
+        thread = threading.Thread(target=work, name=f"kvd-{self._what}", daemon=True)
+        thread.start()
+        # The wait is limited, because a signal handler may close the scope while its thread holds a lock.
+        self.on_finish(lambda: thread.join(5))
+
+    def on_finish(self, finisher: Callable[[], None]) -> None:
+        self._finishers.append(finisher)
+
+    def finish(self) -> None:
+        """Closes the scope, and waits until it has no call in progress, so that the process can safely fork."""
+        self.close()
+        for finisher in () if self.is_inherited else self._finishers:
+            finisher()
 
     def close(self) -> None:
         if self.is_inherited:

@@ -66,7 +66,7 @@ class Transport:
             self._connection = None
             self._position += 1
             self._probe_timeout = connection.probe_timeout
-        connection.release()
+        connection.retire()
 
     def close(self) -> None:
         with self._lock:
@@ -74,6 +74,6 @@ class Transport:
             scopes, connection = list(self._scopes), self._connection
             self._connection = None
         for scope in scopes:
-            scope.close()
+            scope.finish()
         if connection:
-            connection.release()
+            connection.retire()

@@ -1,5 +1,7 @@
 """Watches, which resume by themselves."""
 
+import threading
+import weakref
 from collections import deque
 from collections.abc import Generator, Iterator
 from contextlib import closing
@@ -50,6 +52,10 @@ class Watch(Iterator[Event]):
         self._error: BaseException | None = None
         _, self.revision = next(self._batches)  # The first response has no events.
         self._complete = self.revision
+        self._receiving = threading.Lock()
+        # A reference cycle would keep the stream of an abandoned watch open.
+        weak = weakref.ref(self)
+        scope.on_finish(lambda: watch._end_stream() if (watch := weak()) else None)
 
     def __next__(self) -> Event:
         if self._scope.is_inherited:
@@ -69,17 +75,23 @@ class Watch(Iterator[Event]):
         if self._error:
             raise self._error
         try:
-            events, self._complete = next(self._batches)
+            with self._receiving:
+                events, self._complete = next(self._batches)
             self._events += events
-        except Closed:
+        except (Closed, StopIteration):
             self._scope.close()
         except BaseException as error:
             self._error = error if isinstance(error, Exception) else Closed("the watch was interrupted")
             raise
 
+    def _end_stream(self) -> None:
+        if self._receiving.acquire(blocking=False):  # Otherwise the receiving thread ends it.
+            self._batches.close()
+            self._receiving.release()
+
     def close(self) -> None:
         """Ends the iteration, also in a thread that is waiting for an event."""
-        self._scope.close()
+        self._scope.finish()
 
     def __enter__(self) -> Self:
         return self

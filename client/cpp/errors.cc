@@ -11,16 +11,6 @@ namespace {
 
 constexpr StatusTag kOutcomeUnknownTag{"kvd/outcome-unknown"};
 
-// etcd's API says why it rejected a watch only in a text, which ends with that of the error.
-ErrorDetails::Reason CauseOfError(const absl::Status& error) {
-  if (absl::IsFailedPrecondition(error) && !kErrorDetailsTag.IsOn(error)) {
-    for (const api::EtcdError* known : api::Error::kAll) {
-      if (Message(error).ends_with(known->text)) return known->reason;
-    }
-  }
-  return ReasonOf(error);
-}
-
 }  // namespace
 
 absl::Status Backend::ErrorOf(const absl::Status& error, WriteOutcome outcome,
@@ -54,7 +44,7 @@ ErrorKind KindOf(const absl::Status& status) {
   if (absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status)) {
     return ErrorKind::kUnavailable;
   }
-  switch (kv::client::CauseOfError(status)) {
+  switch (kv::ReasonOf(status)) {
     case Details::REASON_CREDENTIALS_MISSING:
     case Details::REASON_CREDENTIALS_REJECTED:
     case Details::REASON_TOKEN_INVALID:
@@ -66,8 +56,9 @@ ErrorKind KindOf(const absl::Status& status) {
     case Details::REASON_LOCK_HELD:
       return ErrorKind::kLockHeld;
     case Details::REASON_LOCK_LOST:
-    case Details::REASON_LEASE_NOT_FOUND:
       return ErrorKind::kLockLost;
+    case Details::REASON_LEASE_NOT_FOUND:
+      return ErrorKind::kLeaseLost;
     case Details::REASON_UNSUPPORTED:
     case Details::REASON_CLUSTER_VERSION_TOO_LOW:
       return ErrorKind::kUnsupported;

@@ -28,6 +28,9 @@ namespace {
 constexpr StatusTag kUnreachableTag{"kvd/unreachable"};
 constexpr StatusTag kTlsRejectionTag{"kvd/tls-rejection"};
 constexpr StatusTag kSessionRefusedTag{"kvd/session-refused"};
+// An attempt of a write gets enough extra time for a link of 100 kB/s, since a retry would have to
+// send the value again.
+constexpr absl::Duration kUploadTimePerByte = absl::Microseconds(10);
 
 // Returns a random part of `limit`, so that clients that failed together don't retry together.
 Clock::duration Jittered(Clock::duration limit) {
@@ -57,7 +60,7 @@ bool IsSessionRefused(const absl::Status& error) { return kSessionRefusedTag.IsO
 class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attempts> {
  public:
   Attempts(State* state, const char* path, Kind kind, std::string request,
-           const CallOptions& options, Done<std::string> done)
+           const CallOptions& options, Done<Bytes> done)
       : state_(state),
         path_(path),
         kind_(kind),
@@ -268,7 +271,9 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 
   Clock::time_point AttemptDeadline() const {
     if (kind_ == Kind::kWrite) return deadline_;
-    return std::min(deadline_, Clock::now() + Clamp(attempt_timeout_));
+    absl::Duration timeout = attempt_timeout_;
+    if (write_id_) timeout += kUploadTimePerByte * static_cast<int64_t>(request_.size());
+    return std::min(deadline_, Clock::now() + Clamp(timeout));
   }
 
   // Records why the current endpoint failed, for the error message of the call.
@@ -398,7 +403,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   void Finish(absl::Status status, WriteOutcome outcome) {
     // An attempt in doubt can't outlive the session's next write, so the session is safe to reuse.
     if (write_id_) state_->ReturnSession(*std::move(write_id_));
-    CallResult<std::string> answer;
+    CallResult<Bytes> answer;
     const std::string& why = state_->options.missing_credentials_message;
     if (outcome == WriteOutcome::kNotDone) {
       status = WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, std::move(status));
@@ -409,7 +414,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
     answer.status = explain ? Annotate(status, "{}", why) : std::move(status);
     answer.outcome = outcome;
     answer.endpoint = endpoint().name();
-    if (answer.ok()) answer.response = ToString(sent_->response);
+    if (answer.ok()) answer.response = std::make_shared<grpc::ByteBuffer>(sent_->response);
     std::move(done_)(std::move(answer));
   }
 
@@ -443,7 +448,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
   std::vector<std::string> reasons_;      // The last error of each endpoint.
   std::vector<bool> maybe_tls_rejected_;  // Per endpoint: the error may be a failed TLS handshake.
   std::unique_ptr<grpc::Alarm> alarm_;
-  Done<std::string> done_;
+  Done<Bytes> done_;
 
   // Guards the fields below. Only the running callback changes `sent_`, so it may read it unlocked.
   std::mutex mutex_;
@@ -452,27 +457,28 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
 };
 
 void RpcClient::CallBytes(const char* path, Kind kind, std::string request,
-                          const CallOptions& options, Done<std::string> done) {
+                          const CallOptions& options, Done<Bytes> done) {
   std::make_shared<Attempts>(state_.get(), path, kind, std::move(request), options, std::move(done))
       ->Begin(state_->current);
 }
 
-CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std::string& request,
-                                                     const CallOptions& options) {
+CallResult<RpcClient::Bytes> RpcClient::HedgeBytesAndWait(const char* path,
+                                                          const std::string& request,
+                                                          const CallOptions& options) {
   const absl::Duration timeout = options.timeout;
   struct Race {
     std::once_flag decided;
-    std::promise<CallResult<std::string>> answer;
+    std::promise<CallResult<Bytes>> answer;
   };
   const auto race = std::make_shared<Race>();  // The slower calls outlive this function.
-  std::future<CallResult<std::string>> future = race->answer.get_future();
+  std::future<CallResult<Bytes>> future = race->answer.get_future();
   const Clock::time_point deadline = Clock::now() + Clamp(timeout);
   const size_t first = state_->current, count = state_->endpoints.size();
   std::vector<std::shared_ptr<Attempts>> calls;
   for (size_t i = 0; i < count; ++i) {
     // Every call fails over to the other endpoints on its own. So if the first call fails, no
     // endpoint could serve it, and its error is the result. Errors of later calls are ignored.
-    const auto done = [race, i](CallResult<std::string> answer) {
+    const auto done = [race, i](CallResult<Bytes> answer) {
       if (answer.ok() || i == 0) {
         std::call_once(race->decided, [&] { race->answer.set_value(std::move(answer)); });
       }
@@ -488,7 +494,7 @@ CallResult<std::string> RpcClient::HedgeBytesAndWait(const char* path, const std
       break;
     }
   }
-  CallResult<std::string> answer = Await(std::move(future));
+  CallResult<Bytes> answer = Await(std::move(future));
   for (const auto& call : calls) call->Cancel();
   if (!answer.ok()) state_->FailOverFrom(first);
   return answer;

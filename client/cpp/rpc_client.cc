@@ -1,6 +1,7 @@
 #include "client/cpp/rpc_client.h"
 
 #include <grpc/grpc.h>
+#include <grpcpp/support/proto_buffer_reader.h>
 
 #include <algorithm>
 #include <mutex>
@@ -73,6 +74,12 @@ RpcClient::RpcClient(Options options) : state_(std::make_unique<State>()) {
 RpcClient::~RpcClient() {
   std::unique_lock lock(state_->mutex);
   state_->drained.wait(lock, [this] { return state_->calls == 0; });
+}
+
+bool RpcClient::ParseInto(const Bytes& bytes, google::protobuf::MessageLite& response) {
+  if (bytes == nullptr || !bytes->Valid()) return true;
+  grpc::ProtoBufferReader reader(bytes.get());
+  return reader.status().ok() && response.ParseFromZeroCopyStream(&reader);
 }
 
 void RpcClient::CloseOldChannels() {

@@ -28,6 +28,10 @@
 #include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
 
+namespace grpc {
+class ByteBuffer;
+}
+
 namespace kv::client {
 
 struct Options {
@@ -223,7 +227,7 @@ class RpcClient {
   void Call(const Method<Request, Response>& method, const Request& request,
             const CallOptions& options, std::type_identity_t<Done<Response>> done) {
     CallBytes(method.path, method.kind, request.SerializeAsString(), options,
-              [done = std::move(done)](CallResult<std::string> bytes) mutable {
+              [done = std::move(done)](CallResult<Bytes> bytes) mutable {
                 std::move(done)(Parse<Response>(std::move(bytes)));
               });
   }
@@ -254,8 +258,7 @@ class RpcClient {
   template <typename Request, typename Response>
   CallResult<Response> HedgeAndWait(const Method<Request, Response>& method, const Request& request,
                                     const CallOptions& options) {
-    CallResult<std::string> answer =
-        HedgeBytesAndWait(method.path, request.SerializeAsString(), options);
+    CallResult<Bytes> answer = HedgeBytesAndWait(method.path, request.SerializeAsString(), options);
     return Diagnosed(Parse<Response>(std::move(answer)), options);
   }
 
@@ -266,7 +269,7 @@ class RpcClient {
   CallResult<Response> StreamAndWait(
       const Method<Request, Response>& method, const Request& request, const CallOptions& options,
       std::type_identity_t<std::function<absl::Status(Response)>> each) {
-    CallResult<std::string> end = StreamBytesAndWait(
+    CallResult<Bytes> end = StreamBytesAndWait(
         method.path, request.SerializeAsString(), options, [&each](const std::string& bytes) {
           Response response;
           if (!response.ParseFromString(bytes)) {
@@ -307,13 +310,17 @@ class RpcClient {
 
  private:
   class Attempts;
+  // A response in gRPC's own buffers, which saves copying it. Null at the end of a stream.
+  using Bytes = std::shared_ptr<grpc::ByteBuffer>;
+
+  static bool ParseInto(const Bytes& bytes, google::protobuf::MessageLite& response);
 
   template <typename Response>
-  static CallResult<Response> Parse(CallResult<std::string> bytes) {
+  static CallResult<Response> Parse(CallResult<Bytes> bytes) {
     CallResult<Response> answer{.status = std::move(bytes.status),
                                 .outcome = bytes.outcome,
                                 .endpoint = std::move(bytes.endpoint)};
-    if (answer.status.ok() && !answer.response.ParseFromString(bytes.response)) {
+    if (answer.status.ok() && !ParseInto(bytes.response, answer.response)) {
       answer.status =
           absl::InternalError(answer.endpoint + " sent a response that cannot be parsed");
     }
@@ -344,12 +351,12 @@ class RpcClient {
   void CloseOldChannels();  // Must not run on a gRPC thread, where it would deadlock.
 
   void CallBytes(const char* path, Kind kind, std::string request, const CallOptions& options,
-                 Done<std::string> done);
-  CallResult<std::string> HedgeBytesAndWait(const char* path, const std::string& request,
-                                            const CallOptions& options);
-  CallResult<std::string> StreamBytesAndWait(const char* path, std::string request,
-                                             const CallOptions& options,
-                                             std::function<absl::Status(const std::string&)> each);
+                 Done<Bytes> done);
+  CallResult<Bytes> HedgeBytesAndWait(const char* path, const std::string& request,
+                                      const CallOptions& options);
+  CallResult<Bytes> StreamBytesAndWait(const char* path, std::string request,
+                                       const CallOptions& options,
+                                       std::function<absl::Status(const std::string&)> each);
 
   const std::unique_ptr<State> state_;
 };

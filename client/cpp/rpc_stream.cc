@@ -133,7 +133,7 @@ absl::StatusOr<std::unique_ptr<RpcClient::Stream>> RpcClient::OpenStream(
   return std::unique_ptr<Stream>(new Stream(std::move(call), state_.get(), path));
 }
 
-CallResult<std::string> RpcClient::StreamBytesAndWait(
+CallResult<RpcClient::Bytes> RpcClient::StreamBytesAndWait(
     const char* path, std::string request, const CallOptions& options,
     std::function<absl::Status(const std::string&)> each) {
   const Clock::time_point deadline = Clock::now() + Clamp(options.timeout);
@@ -146,8 +146,7 @@ CallResult<std::string> RpcClient::StreamBytesAndWait(
     }
     status = WithOutcome(ErrorDetails::OUTCOME_NOT_APPLIED, std::move(status));
     const WriteOutcome outcome = status.ok() ? WriteOutcome::kDone : WriteOutcome::kNotDone;
-    return CallResult<std::string>{
-        .status = std::move(status), .outcome = outcome, .endpoint = endpoint};
+    return CallResult<Bytes>{.status = std::move(status), .outcome = outcome, .endpoint = endpoint};
   };
   for (Clock::duration backoff = kBackoffMin;;
        backoff = std::min<Clock::duration>(2 * backoff, kBackoffMax)) {

@@ -38,9 +38,14 @@ bool MayRetry(const absl::Status& status) {
 
 absl::Status WhyCanceled(const pb::WatchResponse& response) {
   if (response.compact_revision() != 0) return api::ToStatus(api::Error::kCompacted);
-  return absl::FailedPreconditionError(response.cancel_reason().empty()
-                                           ? "the watch is canceled by the server"
-                                           : response.cancel_reason());
+  const std::string& why = response.cancel_reason();
+  absl::Status error =
+      absl::FailedPreconditionError(why.empty() ? "the watch is canceled by the server" : why);
+  // A cancellation has no details, but its text ends with that of the error behind it.
+  for (const api::EtcdError& cause : {api::Error::kPermissionDenied, api::Error::kUserEmpty}) {
+    if (why.ends_with(cause.text)) return WithReason(cause.reason, error);
+  }
+  return error;
 }
 
 }  // namespace

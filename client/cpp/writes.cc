@@ -173,7 +173,7 @@ absl::StatusOr<Revision> Client::Put(const std::string& key, const std::string& 
 
 absl::StatusOr<bool> Client::CompareAndSwap(const std::string& key, Revision expected,
                                             const std::string& value) const {
-  const absl::Status status = Put(key, value, {.if_mod_revision = expected}).status();
+  absl::Status status = Put(key, value, {.if_mod_revision = expected}).status();
   if (status.ok() || KindOf(status) == ErrorKind::kConditionFailed) return status.ok();
   return status;
 }

@@ -134,7 +134,8 @@ void Leases(const Client& client) {
     EXPECT(Must(client.Get("app/alive")).value().lease == id && !lease.AwaitLoss(kNow));
   }
   EXPECT(!Must(client.Get("app/alive")));
-  EXPECT(absl::IsNotFound(client.Put("app/alive", "v", id).status()));
+  const absl::Status ended = client.Put("app/alive", "v", id).status();
+  EXPECT(absl::IsNotFound(ended) && KindOf(ended) == ErrorKind::kLeaseLost && !IsPermanent(ended));
 }
 
 void Locks(const Client& client) {

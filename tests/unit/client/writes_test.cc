@@ -206,6 +206,18 @@ TEST_CASE("missing credentials have the same code as in etcd's API") {
   CHECK((absl::IsInvalidArgument(error) && KindOf(error) == ErrorKind::kUnauthenticated));
 }
 
+TEST_CASE("a large write gets time to cross a slow link before it is retried") {
+  std::promise<std::chrono::system_clock::time_point> deadline;
+  const Reply notes_deadline = [&deadline](grpc::ServerContext& context) {
+    deadline.set_value(context.deadline());
+    return grpc::Status::OK;
+  };
+  SessionServer server({Success(), notes_deadline});
+  const auto began = std::chrono::system_clock::now();
+  REQUIRE(server.Connect().Put("k", std::string(1'000'000, 'v')).ok());
+  CHECK(deadline.get_future().get() - began > std::chrono::seconds(10));
+}
+
 TEST_CASE("a write leaves a hung connection, even if there is only one endpoint") {
   std::promise<std::string> hung;
   const Reply hangs = [&hung](grpc::ServerContext& context) {

@@ -17,7 +17,8 @@ enum class ErrorKind {
   kConditionFailed,   ///< PutOptions::if_mod_revision doesn't match.
   kCompacted,         ///< The revision is gone. See IsCompacted().
   kLockHeld,          ///< Another client holds the lock.
-  kLockLost,          ///< The lock or the lease has ended.
+  kLockLost,          ///< The lock is no longer held.
+  kLeaseLost,         ///< The lease has expired or was revoked.
   kUnsupported,       ///< The server is etcd, or its cluster version is too low.
   kInvalidRequest,    ///< The request or a setting is invalid, or the value is not a counter.
   kOther,             ///< Anything else, such as an exceeded quota.
@@ -32,7 +33,8 @@ bool OutcomeUnknown(const absl::Status& error);
 /// changed in a restore or a migration. In both cases, read the keys again.
 bool IsCompacted(const absl::Status& error);
 /// Whether starting over is pointless until someone fixes the cause, such as a wrong password. It
-/// is false for OK, an outage, an unknown outcome, a compaction, and a conflict or a lost lock.
+/// is false for OK, an outage, an unknown outcome, a compaction, a conflict, and a lost lock or
+/// lease.
 bool IsPermanent(const absl::Status& status);
 
 }  // namespace kvd

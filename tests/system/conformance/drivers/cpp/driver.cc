@@ -29,9 +29,8 @@ const char* NameOf(kvd::ErrorKind kind) {
       {kLockHeld, "LockHeld"},
       {kLockLost, "LockLost"},
       {kUnsupported, "Unsupported"},
-      {kInvalidRequest, "InvalidRequest"},
-      {kOther, "Other"}};
-  return names.at(kind);
+      {kInvalidRequest, "InvalidRequest"}};
+  return names.contains(kind) ? names.at(kind) : "Other";
 }
 
 void Print(const Json& line) {

@@ -1,4 +1,4 @@
-"""Uses kvd::client from another CMake project, with the files and commands of docs/develop/clients.md."""
+"""Uses kvd::client from another CMake project, with the files and commands of docs/develop/cpp.md."""
 
 import json
 import re
@@ -11,7 +11,7 @@ from kvdtest.printed import blocks
 
 pytestmark = pytest.mark.needs("cmake", "ninja")
 
-PAGE = "docs/develop/clients.md"
+PAGE = "docs/develop/cpp.md"
 PROGRAM, PROJECT, BUILD_AND_RUN = blocks(PAGE, "Write your first program")
 # The linker takes every file of the archive, so it notices a missing source, and code that is not position-independent.
 SHARED_LIBRARY = """
@@ -106,7 +106,7 @@ def test_the_installed_library_runs_each_piece_of_the_page(folder, cluster, monk
         subprocess.Popen(["env", endpoints, folder / "out/tour"], stdout=subprocess.PIPE, text=True)
     )
     stack.callback(process.kill)
-    assert [process.stdout.readline() for _ in range(2)] == ["created\n", "config/color is blue\n"]
+    assert [process.stdout.readline() for _ in range(3)] == ["visit 1\n", "created\n", "config/color is blue\n"]
     cluster.kvctl("put", "config/color", "red")
     assert process.stdout.read() == "config/color has changed\nwritten\nthe leader is 10.0.0.7:80\n"
     assert cluster.kvctl("get", "services/", "--prefix").stdout == ""

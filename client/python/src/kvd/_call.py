@@ -87,10 +87,12 @@ class Call:
                 try:
                     for response in stream.call:
                         stream.deadline = math.inf
-                        connection.note_answer()
+                        connection.last_heard = time.monotonic()
                         yield response
                         self._restart(math.inf if is_endless else self._timeout)
-                        if not is_endless:
+                        if is_endless:
+                            self._timeouts = 0
+                        else:
                             stream.deadline = self._began + self._attempt_timeout()
                 except grpc.RpcError:
                     if stream.timed_out:
@@ -185,7 +187,7 @@ class Call:
         return min(self._patience * (1 << min(self._timeouts, 8)), self._deadline - time.monotonic())
 
     def _authenticate(self) -> Metadata:
-        self._metadata = self._transport.credentials.metadata(self._connection, self._attempt_timeout())
+        self._metadata = self._transport.credentials.metadata(self._connection, self._attempt_timeout)
         return self._metadata
 
     def _take_session(self) -> Session:

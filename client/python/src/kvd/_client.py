@@ -218,10 +218,10 @@ class Client:
         return Lease(self._transport(), ttl, timeout)
 
     def lock(self, name: str | bytes, *, ttl: float = 10, wait: float | None = None) -> Lock:
-        """Waits for a lock, also through outages. After `wait` seconds, which may be 0, it raises LockHeld.
+        """Waits for a lock, also through an outage once it has begun.
 
-        The lock is not reentrant. It outlives a dead holder by `ttl` seconds. Its queue is the keys under `name/`, so
-        store nothing else there.
+        After `wait` seconds, which may be 0, it raises LockHeld. The lock is not reentrant, and outlives a dead holder
+        by `ttl` seconds. Its queue is the keys under `name/`, so store nothing else there.
         """
         return Lock._acquire(self._transport(), to_bytes(name), ttl, wait)
 

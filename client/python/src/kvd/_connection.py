@@ -30,6 +30,7 @@ _OPTIONS = [
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.max_receive_message_length", -1),
     ("grpc.enable_http_proxy", 0),
+    ("grpc.enable_retries", 0),  # The library retries by itself, and gRPC's layer costs time on every call.
     # Otherwise a new channel would share the connection that the client is trying to leave.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.service_config_disable_resolution", 1),

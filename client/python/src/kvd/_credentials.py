@@ -4,6 +4,7 @@ import contextlib
 import math
 import threading
 import time
+from collections.abc import Callable
 
 import grpc
 
@@ -26,15 +27,18 @@ class Credentials:
         self._metadata: Metadata = ()
         self._valid_until = -math.inf if settings.user or settings.token_file else math.inf
 
-    def metadata(self, connection: Connection, timeout: float) -> Metadata:
+    def metadata(self, connection: Connection, time_left: Callable[[], float]) -> Metadata:
         if time.monotonic() < self._valid_until:
             return self._metadata
         # Checking a password is expensive, so one thread logs in for all of them.
-        if not self._lock.acquire(timeout=max(timeout, 0)):
+        if not self._lock.acquire(timeout=max(time_left(), 0)):
             raise Failure(grpc.StatusCode.DEADLINE_EXCEEDED, "timed out while logging in")
         try:
             if time.monotonic() >= self._valid_until:
-                self._reread_token() if self._settings.token_file else self._log_in(connection, timeout)
+                if self._settings.token_file:
+                    self._reread_token()
+                else:
+                    self._log_in(connection, time_left())
             return self._metadata
         finally:
             self._lock.release()

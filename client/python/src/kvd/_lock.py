@@ -33,8 +33,9 @@ class Lock(Lease):
         if wait is not None and not wait >= 0:
             raise InvalidRequest(f"the wait must be a number of seconds, not {wait}")
         deadline = math.inf if wait is None else time.monotonic() + wait
+        timeout = transport.settings.timeout  # So a wrong address is an error, and not an endless wait.
         while True:
-            lock = cls(transport, ttl, max(deadline - time.monotonic(), transport.settings.timeout))
+            lock = cls(transport, ttl, timeout)
             try:
                 lock._fence = lock._wait(name, deadline)
                 if lock._time_left():
@@ -49,6 +50,7 @@ class Lock(Lease):
             lock._abandon(lock.ttl)
             if time.monotonic() >= deadline:
                 raise Unavailable("the lock's lease was lost while waiting, and the wait is over")
+            timeout = max(deadline - time.monotonic(), transport.settings.timeout)
 
     def _wait(self, name: bytes, deadline: float) -> pb.Fence:
         request = pb.LockRequest(name=name, lease_id=self.id)

@@ -13,7 +13,7 @@ if(NOT (CMAKE_CXX_COMPILER OR CMAKE_TOOLCHAIN_FILE OR DEFINED ENV{CXX} OR DEFINE
 endif()
 project(kvd VERSION 0.4.0 LANGUAGES CXX)
 
-# A project that includes this one gets only the client, and installs nothing of it. See docs/develop/clients.md#c-client.
+# A project that includes this one gets only the client, and installs nothing of it. See docs/develop/cpp.md.
 string(COMPARE NOTEQUAL "${PROJECT_SOURCE_DIR}" "${CMAKE_SOURCE_DIR}" included)
 option(KVD_CLIENT_ONLY "Build only the library kvd::client." ${included})
 option(KVD_INSTALL_CLIENT "Install kvd::client, its headers and the .proto files." ${PROJECT_IS_TOP_LEVEL})

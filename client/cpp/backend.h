@@ -43,6 +43,9 @@ struct Backend {
   std::unique_ptr<RpcClient> rpc;
   CallOptions call;
   std::function<void(const absl::Status&)> on_outage = nullptr;  // See Watcher::OnOutage.
+  // Whether a lock is lost when the cluster ID changes, which invalidates its fence. kvctl uses no
+  // fences, so it keeps a lock whose key was restored.
+  bool restore_ends_locks = false;
   // The cluster ID in the most recent response. A new watch assumes that its start revision came
   // from that cluster. This lets it detect a restore from backup, which changes the ID, even if the
   // restore happened before the watch connected.

@@ -17,6 +17,8 @@ namespace {
 // These two limits decide how soon a hung member is left, however long the timeout is.
 constexpr absl::Duration kFirstAttemptTimeout = absl::Seconds(2);
 constexpr absl::Duration kConnectTimeout = absl::Seconds(3);
+// A scan starts small because its values may be large, and a retry has to fetch the whole page.
+constexpr int64_t kFirstPageKeys = 16;
 
 pb::RequestOp OpToProto(const kvd::Op& op) {
   pb::RequestOp request;
@@ -161,7 +163,10 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   RETURN_IF_ERROR(kv::client::RpcClient::Check(rpc));
   auto call = kv::client::SplitTimeout(options.timeout, rpc.endpoints.size());
   call.attempt_timeout = std::min(call.attempt_timeout, kv::client::kFirstAttemptTimeout);
-  return kv::client::Backend{std::make_unique<kv::client::RpcClient>(rpc), call}.ToClient();
+  kv::client::Backend backend{.rpc = std::make_unique<kv::client::RpcClient>(rpc),
+                              .call = call,
+                              .restore_ends_locks = true};
+  return std::move(backend).ToClient();
 }
 
 absl::StatusOr<Client> Client::FromEnvironment() {
@@ -217,7 +222,8 @@ absl::StatusOr<Revision> Client::Scan(const KeyRange& range,
                                       Revision at) const {
   pb::RangeRequest request = RequestFor(range);
   request.set_revision(std::max<Revision>(at, 0));
-  kv::client::RangeReader reader(backend_->rpc.get(), request, backend_->call);
+  kv::client::RangeReader reader(backend_->rpc.get(), request, backend_->call,
+                                 kv::client::kFirstPageKeys);
   for (;;) {
     ASSIGN_OR_RETURN(const mvccpb::KeyValue* pair, reader.Next());
     if (pair != nullptr && each(FromProto(*pair))) continue;

@@ -162,6 +162,8 @@ struct Lock::State {
     const std::lock_guard lock(lease_state.mutex);
     // If we held the lock but now a key is ahead of ours, a restore has brought that key back.
     if (held && !ahead.empty()) return Lost();
+    const bool is_restored = !kv::client::ClusterIdGuard(cluster_id).Check(found.header()).ok();
+    if (held && is_restored && lease_state.backend.restore_ends_locks) return Lost();
     if (!held) cluster_id = found.header().cluster_id();
     held = ahead.empty();
     lease_state.changed.notify_all();

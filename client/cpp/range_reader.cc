@@ -13,11 +13,13 @@ constexpr size_t kPairOverheadBytes = 32;  // Approximate overhead of a pair in 
 
 }  // namespace
 
-RangeReader::RangeReader(RpcClient* client, pb::RangeRequest request, CallOptions call)
+RangeReader::RangeReader(RpcClient* client, pb::RangeRequest request, CallOptions call,
+                         int64_t first_page_keys)
     : client_(client),
       request_(std::move(request)),
       call_(call),
-      pairs_left_(request_.limit() > 0 ? request_.limit() : INT64_MAX) {}
+      pairs_left_(request_.limit() > 0 ? request_.limit() : INT64_MAX),
+      keys_per_page_(first_page_keys) {}
 
 absl::StatusOr<const mvccpb::KeyValue*> RangeReader::Next() {
   if (next_index_ == page_.kvs_size() && more_) {

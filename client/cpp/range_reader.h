@@ -12,7 +12,8 @@ class RangeReader {
  public:
   // `client` must outlive this object. The limit of the request applies to all pages together
   // (0: no limit). Revision 0 means the latest revision when the first page is read.
-  RangeReader(RpcClient* client, pb::RangeRequest request, CallOptions call);
+  RangeReader(RpcClient* client, pb::RangeRequest request, CallOptions call,
+              int64_t first_page_keys = 100);
 
   // The next pair, valid until the next call; nullptr at the end.
   absl::StatusOr<const mvccpb::KeyValue*> Next();
@@ -37,7 +38,7 @@ class RangeReader {
   pb::RangeResponse page_;
   int next_index_ = 0;  // Index of the next pair in page_.
   int64_t pairs_left_;  // How many more pairs the limit allows.
-  int64_t keys_per_page_ = 100;
+  int64_t keys_per_page_;
   int64_t total_ = 0;
   bool on_first_page_ = true;
   bool more_ = true;

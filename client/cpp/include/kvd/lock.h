@@ -35,12 +35,12 @@ class Lock {
   /// A number that increases with each holder: the KeyValue::create_revision of key(). Send it with
   /// every write to another system, which must reject it after seeing a larger one.
   Revision fencing_token() const;
-  /// For PutOptions::fence. After a restore it is rejected, so acquire the lock again.
+  /// For PutOptions::fence.
   Fence fence() const;
   /// A condition for Txn::when. It is true only while this holder has the lock.
   Compare StillHeld() const;
-  /// Like Lease::AwaitLoss. The lock is also lost when its key is deleted. If a member hangs, it
-  /// takes up to 16 s to notice that deletion.
+  /// Like Lease::AwaitLoss. The lock is also lost when its key is deleted, or when the cluster is
+  /// restored. If a member hangs, it takes up to 16 s to notice that.
   bool AwaitLoss(absl::Duration timeout = absl::InfiniteDuration(),
                  const std::stop_token& stop = {}) const {
     return lease().AwaitLoss(timeout, stop);

@@ -48,7 +48,7 @@ def test_arguments_are_never_ignored(kv):
 
 def test_conditions_and_expiries(kv):
     first = kv.put("k", "1", ttl=HOUR, if_revision=0)
-    assert kv.update("k", lambda pair: pair.text + "2") == "12"
+    assert kv.update("k", lambda pair: pair.text + "2") == kv.get("k") and kv.get("k").text == "12"
     assert kv.ttl("k") > 0 and kv.get("k").expires
     for write in (
         lambda: kv.put("k", "stale", if_revision=first),
@@ -105,13 +105,13 @@ def test_a_cache_reports_its_age_and_its_changes(store, proxy, kv):
     cache.wait_for(revision := kv.put("k", "v"))
     assert (cache["k"].text, len(cache), cache.revision, list(next(snapshots))) == ("v", 1, revision, ["k"])
     proxy.route()
-    await_condition("the cache to age", lambda: cache.age > 1)
+    await_condition("the cache to age", lambda: cache.age > 1 and isinstance(cache.error, kvd.Unavailable))
     with pytest.raises(kvd.Unavailable):
         cache.wait_for(revision + 1, timeout=0.01)
     assert "k" in cache
     proxy.route(*store.members)
-    kv.delete("k")
-    assert next(snapshots) == {}
+    cache.wait_for(kv.delete("k"))
+    assert "k" not in cache and next(snapshots) == {} and kv.delete("k") is None
 
 
 def test_a_cache_keeps_its_contents_without_permission(store, stack):
@@ -125,7 +125,7 @@ def test_a_cache_keeps_its_contents_without_permission(store, stack):
     cache = stack.enter_context(kvd.connect(store.endpoints, user="app", password="secret", timeout=TIMEOUT)).cache("k")
     as_root("user", "revoke-role", "app", "app")
     as_root("put", "k", "new")
-    assert isinstance(await_condition("the error", lambda: cache.error), kvd.PermissionDenied)
+    await_condition("the error", lambda: isinstance(cache.error, kvd.PermissionDenied))
     assert cache["k"].text == "old"
     as_root("user", "grant-role", "app", "app")
     await_condition("the update", lambda: cache["k"].text == "new")
@@ -155,13 +155,13 @@ def test_closing_the_client_ends_everything(store, kv):
     watch, cache, lock = kv.watch("k"), kv.cache("k"), kv.lock("lock", ttl=HOUR)
     snapshots = cache.snapshots()
     next(snapshots)
-    with concurrent.futures.ThreadPoolExecutor() as pool:
+    with concurrent.futures.ThreadPoolExecutor(10) as pool:
         readers = pool.submit(list, watch), pool.submit(list, snapshots)
-        waiter = pool.submit(kv.lock, "lock", ttl=HOUR)
-        await_condition("the waiter", lambda: len(kv.scan("lock/")) == 2)
+        waiters = [pool.submit(kv.lock, "lock", ttl=HOUR) for _ in range(8)]
+        await_condition("the waiters", lambda: len(kv.scan("lock/")) == 9)
         kv.close()
         assert [reader.result(TIMEOUT) for reader in readers] == [[], []]
-        assert isinstance(waiter.exception(TIMEOUT), kvd.Closed)
+        assert all(isinstance(waiter.exception(TIMEOUT), kvd.Closed) for waiter in waiters)
     assert not lock.held and store.kvctl("get", "lock/", "--prefix", "--keys-only").stdout == ""
     for call in lambda: kv.get("k"), lambda: cache.get("k"):
         with pytest.raises(kvd.Closed):

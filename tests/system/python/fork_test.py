@@ -48,7 +48,7 @@ HOLDER = """
     def work():
         assert not lock.held
         assert raises(kvd.LockLost, lambda: kv.put("k", "child", fence=lock))
-        for call in lambda: cache.get("k"), lambda: next(watch), lambda: kv.get("k"), lambda: kvd.connect().get("k"):
+        for call in lambda: cache.age, lambda: next(watch), lambda: kv.get("k"), lambda: kvd.connect().get("k"):
             assert raises(kvd.Closed, call)
         lock.release()
 

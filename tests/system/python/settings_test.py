@@ -16,7 +16,7 @@ def settings(*endpoints, variables=None, **arguments):
 
 
 def test_endpoints():
-    found = settings(" a, b:1 ,https://c/,[::1],:5,unix:/run/kvd,").endpoints
+    found = settings(" a, b:1 ,https://c/v3,[::1],:5,unix:/run/kvd,").endpoints
     assert [each.target for each in found] == ["a:2379", "b:1", "c:2379", "[::1]:2379", "127.0.0.1:5", "unix:/run/kvd"]
     assert [each.target for each in found if each.tls] == ["c:2379"]
     found = settings(variables={"ENDPOINTS": '"a,b"', "COMMAND_TIMEOUT": "1m1.5s"})
@@ -50,6 +50,7 @@ def test_arguments_hide_variables(variables, arguments, expected):
     [
         ({"USER": "a:b"}, {"user": "c"}, "needs a password"),
         ({}, {"password": "c"}, "needs a user"),
+        ({}, {"ca_file": ""}, "empty"),
         ({}, {"user": "a", "password": "b", "token_file": "t"}, "not both"),
         ({"KEY": "k"}, {"cert_file": "c"}, "together"),
         ({"COMMAND_TIMEOUT": "5"}, {}, "with a unit"),

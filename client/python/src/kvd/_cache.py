@@ -27,7 +27,7 @@ class Cache:
     revision: Revision
     """The revision of the contents."""
     error: Error | None = None
-    """Why the members refuse to update the cache, for example a missing permission. It keeps trying."""
+    """Why the latest update failed, such as an outage or a missing permission. The cache keeps trying."""
 
     def __init__(self, transport: Transport, prefix: bytes, timeout: float | None) -> None:
         self._transport, self._prefix = transport, prefix
@@ -40,6 +40,7 @@ class Cache:
     @property
     def age(self) -> float:
         """Seconds since a member last confirmed the contents. Without changes, that happens about every 5 to 11 s."""
+        self._scope.check()
         return time.monotonic() - self._confirmed_at
 
     def get(self, key: str | bytes) -> Pair | None:
@@ -140,17 +141,22 @@ class Cache:
         self._changes += has_changed
         self._changed.notify_all()
 
+    def _endless_call(self) -> Call:
+        call = Call(self._transport, math.inf, self._scope)
+        call.on_failure = lambda error: setattr(self, "error", error)
+        return call
+
     def _maintain(self) -> None:
-        must_reload = False
+        must_reload, warned_at = False, None
         while self._scope.is_open:
             try:
                 if must_reload:
-                    self._replace(scan(Call(self._transport, math.inf, self._scope), self._prefix))
+                    self._replace(scan(self._endless_call(), self._prefix))
                     must_reload = False
                 request = pb.WatchRequest(
                     prefix=self._prefix, after_revision=self.revision, cluster_id=self.revision.cluster_id
                 )
-                with closing(follow(Call(self._transport, math.inf, self._scope), request)) as batches:
+                with closing(follow(self._endless_call(), request)) as batches:
                     for events, revision in batches:
                         self._apply(events, revision)
             except Closed:
@@ -159,7 +165,8 @@ class Cache:
                 must_reload = True
                 self._scope.wait(0.1 * jitter())
             except Error as error:
-                if not self.error:
+                if warned_at != self._confirmed_at:  # Warn once per interruption.
+                    warned_at = self._confirmed_at
                     log.warning("the cache of %r is not being updated: %s", to_key(self._prefix), error)
                 self.error = error
                 self._scope.wait(1 + jitter())

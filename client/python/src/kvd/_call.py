@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 
 from kvd._connection import PATIENCE, PROBE, Connection, Metadata
-from kvd._errors import Closed, OutcomeUnknown, Unavailable
+from kvd._errors import Closed, Error, LimitExceeded, OutcomeUnknown, Unavailable
 from kvd._failure import Failure
 from kvd._scope import Scope
 from kvd._settings import check_timeout
@@ -21,6 +21,9 @@ from kvd.v1 import kv_pb2 as pb
 log = logging.getLogger("kvd")
 
 _BACKOFF_MIN, _BACKOFF_MAX = 0.02, 1.0
+# An attempt's time limit, as a multiple of the patience, by the number of attempts that have timed out.
+_LIMITS = 1, 1, 4, 8, 16, 32
+_WATCH_SILENCE = 15.0
 # Forked workers would share the state of a seeded generator, and the program's own must not be disturbed.
 jitter = random.SystemRandom().random
 
@@ -32,12 +35,14 @@ class Call:
     _began: float
     _metadata: Metadata | None = None
     _backoff = _BACKOFF_MIN
-    _timeouts = 0
+    _timeouts = _unsupported = 0
     _renewed_token = False
     _failures: dict[str, str] | None = None
     _session: Session | None = None
     _is_writing = False
     _is_in_doubt = False
+    on_failure: Callable[[Error], None] | None = None
+    """Is told of each failed attempt that will be retried."""
 
     def __init__(
         self, transport: Transport, timeout: float | None, scope: Scope | None = None, patience: float = PATIENCE
@@ -77,26 +82,27 @@ class Call:
     ) -> Generator[Any, None, None]:
         """Yields responses until the caller has had enough, and continues with a new `request()` after a failure.
 
-        The timeout restarts at each response. After its first response, an endless stream has none.
+        The timeout restarts at each response. After its first response, an endless stream is retried forever.
         """
         while True:
             with self as connection, connection.open_stream(method, request(), self._authenticate()) as stream:
-                self._scope.attach(stream.call)
+                self._scope.on_close(stream.call.cancel)
                 waits_for_lock = method == "WaitForLock"
                 stream.deadline = self._deadline if waits_for_lock else time.monotonic() + self._attempt_timeout()
                 try:
-                    for response in stream.call:
+                    for count, response in enumerate(stream.call):
                         stream.deadline = math.inf
                         connection.last_heard = time.monotonic()
                         yield response
                         self._restart(math.inf if is_endless else self._timeout)
                         if is_endless:
-                            self._timeouts = 0
+                            self._timeouts = 0 if count else self._timeouts
+                            stream.deadline = self._began + _WATCH_SILENCE * (1 << min(self._timeouts, 6))
                         else:
                             stream.deadline = self._began + self._attempt_timeout()
                 except grpc.RpcError:
                     if stream.timed_out:
-                        raise Failure(grpc.StatusCode.DEADLINE_EXCEEDED, "the member doesn't respond") from None
+                        raise Failure(grpc.StatusCode.DEADLINE_EXCEEDED, "no response in time") from None
                     raise
                 raise Failure(grpc.StatusCode.UNAVAILABLE, "the stream ended early")
 
@@ -138,6 +144,11 @@ class Call:
             self._transport.credentials.reject(self._metadata)
         may_pass = failure.is_temporary or failure.ends_session or (is_stale_token and not self._renewed_token)
         self._renewed_token = is_stale_token
+        if failure.code is grpc.StatusCode.UNIMPLEMENTED:
+            self._unsupported += 1
+            if self._unsupported < len(self._transport.settings.endpoints):
+                may_pass = True
+                self._transport.leave(self._connection)
         if not (may_pass or self._is_in_doubt):
             raise failure.to_error() from None
         if failure.ends_session:
@@ -162,6 +173,8 @@ class Call:
     def _pause(self, failure: Failure) -> None:
         target = self._connection.target
         log.debug("an attempt at %s failed: %s", target, failure.text)
+        if self.on_failure:
+            self.on_failure(failure.to_error(Unavailable, f"{target}: {failure.text}"))
         self._failures = self._failures or {}
         if failure.code is not grpc.StatusCode.DEADLINE_EXCEEDED or target not in self._failures:
             self._failures[target] = failure.text
@@ -169,10 +182,13 @@ class Call:
         spare = self._deadline - time.monotonic() - min(0.1, self._timeout / 4)
         if spare <= 0:
             causes = "; ".join(f"{each}: {text}" for each, text in self._failures.items())
-            text = f"no member answered within {self._timeout:.3g} s ({causes})"
+            text = f"no member served the call within {self._timeout:.3g} s ({causes})"
             if self._is_in_doubt:
-                raise failure.to_error(OutcomeUnknown, f"the write may have been applied: {text}") from None
-            raise failure.to_error(Unavailable, text) from None
+                raise failure.to_error(
+                    OutcomeUnknown, f"an attempt of the write may have been applied, and then {text}"
+                ) from None
+            is_limited = failure.code is grpc.StatusCode.RESOURCE_EXHAUSTED
+            raise failure.to_error(LimitExceeded if is_limited else Unavailable, text) from None
         self._scope.wait(min(spare, jitter() * self._backoff))
         self._backoff = min(2 * self._backoff, _BACKOFF_MAX)
         if not self._is_in_doubt:
@@ -184,7 +200,7 @@ class Call:
         self._backoff, self._renewed_token = _BACKOFF_MIN, False
 
     def _attempt_timeout(self) -> float:
-        return min(self._patience * (1 << min(self._timeouts, 8)), self._deadline - time.monotonic())
+        return min(self._patience * _LIMITS[min(self._timeouts, len(_LIMITS) - 1)], self._deadline - time.monotonic())
 
     def _authenticate(self) -> Metadata:
         self._metadata = self._transport.credentials.metadata(self._connection, self._attempt_timeout)

@@ -13,13 +13,12 @@ from kvd._lock import Lock
 from kvd._scan import scan
 from kvd._settings import File, Settings, load_settings
 from kvd._transport import Transport
-from kvd._types import Pair, Pairs, Revision, cluster_of, to_bytes, to_key_list, to_pair
+from kvd._types import Pair, Pairs, Revision, cluster_of, to_bytes, to_key, to_key_list, to_pair
 from kvd._watch import Watch
 from kvd.v1 import kv_pb2 as pb
 
 Key = TypeVar("Key", bound=str | bytes)
 ConditionKey = TypeVar("ConditionKey", bound=str | bytes)
-Value = TypeVar("Value", bound=str | bytes)
 
 
 def connect(
@@ -128,10 +127,10 @@ class Client:
         if_revision: int | None = None,
         fence: Lock | None = None,
         timeout: float | None = None,
-    ) -> bool:
-        """Deletes a key, and returns whether it existed. `if_revision` works as in put()."""
-        request = pb.DeleteRequest(key=to_bytes(key))
-        return bool(self._write("Delete", request, timeout, fence, if_revision=if_revision).deleted)
+    ) -> Revision | None:
+        """Deletes a key, and returns the deletion's revision, or None if the key didn't exist. See put() for options."""
+        response = self._write("Delete", pb.DeleteRequest(key=to_bytes(key)), timeout, fence, if_revision=if_revision)
+        return Revision(response.revision, response.cluster_id) if response.deleted else None
 
     def delete_prefix(self, prefix: str | bytes, *, fence: Lock | None = None, timeout: float | None = None) -> int:
         """Atomically deletes the keys under a prefix, which must not be empty, and returns their number."""
@@ -176,12 +175,12 @@ class Client:
     def update(
         self,
         key: str | bytes,
-        change: Callable[[Pair | None], Value],
+        change: Callable[[Pair | None], str | bytes],
         *,
         fence: Lock | None = None,
         timeout: float | None = None,
-    ) -> Value:
-        """Atomically replaces a value with `change(pair)`, keeps the key's expiry, and returns the new value.
+    ) -> Pair:
+        """Atomically replaces a value with `change(pair)`, keeps the key's expiry, and returns the new pair.
 
         `change` gets None for a missing key, and runs again whenever another client wrote first. If that still happens
         after `timeout`, this raises ConditionFailed. Each read and write in between has the whole timeout.
@@ -190,11 +189,11 @@ class Client:
         backoff = 0.002
         while True:
             pair = self.get(key, timeout=timeout)
-            value = change(pair)
-            revision, expires = (pair.revision, pair.expires) if pair else (0, False)
+            value = to_bytes(change(pair))
+            revision, version, expires = (pair.revision, pair.version, pair.expires) if pair else (0, 0, False)
             try:
-                self.put(key, value, if_revision=revision, keep_ttl=expires, fence=fence, timeout=timeout)
-                return value
+                new = self.put(key, value, if_revision=revision, keep_ttl=expires, fence=fence, timeout=timeout)
+                return Pair(to_key(key), value, version + 1, expires, int(new), new.cluster_id)
             except ConditionFailed:
                 if time.monotonic() >= deadline:
                     raise
@@ -228,8 +227,11 @@ class Client:
     def close(self) -> None:
         """Releases this process's leases and locks, and closes its watches, caches and connections."""
         if transport := self._transports.get(os.getpid()):
-            deadline = time.monotonic() + self._settings.timeout
-            for lease in list(transport.leases):
+            transport.is_closing = True
+            deadline, leases = time.monotonic() + self._settings.timeout, list(transport.leases)
+            for lease in leases:  # Stop all first, so that no waiter gets a lock that is being released.
+                lease._give_up()
+            for lease in leases:
                 lease._abandon(max(deadline - time.monotonic(), 0.001))
             transport.close()
         self._is_closed = True
@@ -258,6 +260,8 @@ class Client:
         if if_revision is not None:
             request.if_mod_revision, request.cluster_id = if_revision, cluster_of(if_revision)
         if fence is not None:
+            if not isinstance(fence, Lock):
+                raise TypeError(f"the fence must be a Lock, not {type(fence).__name__}")
             if not fence.held:
                 raise fence._error()
             request.fence.CopyFrom(fence._fence)

@@ -6,7 +6,7 @@ import threading
 import time
 import weakref
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, cast
 
 import grpc
@@ -71,7 +71,7 @@ class Connection:
         self.last_heard = -math.inf
         self.unanswered_since = math.inf
         self.probe_timeout = probe_timeout
-        # Reentrant, because the garbage collector may close an abandoned watch at any point.
+        # Reentrant, because a signal handler or the garbage collector may use the client at any point.
         self._lock = threading.RLock()
         self.attempts = 0
         self._is_retired = False
@@ -124,9 +124,10 @@ class Connection:
                 if not streams:
                     self._is_supervised = False
                     return
-                if probe is None and now - max(self.last_heard, probed_at) >= PATIENCE:
+            if probe is None and now - max(self.last_heard, probed_at) >= PATIENCE:
+                with suppress(ValueError):  # The channel has just been closed.
                     probe = self.stub.BatchGet.future(PROBE, timeout=self.probe_timeout, metadata=streams[0].metadata)
-                    probed_at = now
+                probed_at = now
             hangs = False
             if probe is not None and probe.done():
                 if probe.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:

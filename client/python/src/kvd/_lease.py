@@ -52,7 +52,7 @@ class Lease:
     def __init__(self, transport: Transport, ttl: float, timeout: float | None) -> None:
         self._transport = transport
         self._scope = transport.new_scope(self._WHAT)
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._loss = ""
         self._is_loss_reported = self._is_released = False
         # A grant needs no identity, because the lease of a repeated attempt has no keys and just expires.
@@ -60,6 +60,7 @@ class Lease:
         response, self._expiry = _send(Call(transport, timeout), "GrantLease", request)
         self.id, self.ttl, self._cluster_id = response.lease_id, response.ttl_seconds, response.cluster_id
         transport.leases.add(self)
+        transport.check_open()  # Otherwise close() may have missed this lease.
         self._scope.spawn(self._renew)
 
     @property
@@ -80,9 +81,9 @@ class Lease:
         """Revokes the lease, which deletes its keys. If that fails, it expires. In a forked child, this does nothing."""
         if self._scope.is_inherited or self._is_released:
             return
-        self._loss, self._is_loss_reported = self._loss or "was released", True
-        self._stop()
-        Call(self._transport, timeout).read("RevokeLease", pb.RevokeLeaseRequest(lease_id=self.id))
+        call = Call(self._transport, timeout)
+        self._give_up()
+        call.read("RevokeLease", pb.RevokeLeaseRequest(lease_id=self.id))
         self._is_released = True
         self._scope.finish()
 
@@ -96,6 +97,10 @@ class Lease:
         self._abandon(None)
         if is_unnoticed and kind is None:
             raise self._error()
+
+    def _give_up(self) -> None:
+        self._loss, self._is_loss_reported = self._loss or "was released", True
+        self._stop()
 
     def _abandon(self, timeout: float | None) -> None:
         try:

@@ -8,8 +8,11 @@ from typing import Self, cast
 from kvd._call import Call, jitter
 from kvd._errors import Closed, Error, InvalidRequest, LeaseLost, LockLost, Unavailable
 from kvd._lease import Lease
+from kvd._scope import Scope
 from kvd._transport import Transport
 from kvd.v1 import kv_pb2 as pb
+
+_POLL_SECONDS = 5.0
 
 
 class Lock(Lease):
@@ -42,7 +45,7 @@ class Lock(Lease):
                     lock._scope.spawn(lock._watch_key)
                     return lock
             except (LeaseLost, Closed):
-                transport.scope.check()
+                transport.check_open()
             except BaseException:
                 lock._abandon(min(transport.settings.timeout, lock.ttl))
                 raise
@@ -53,14 +56,31 @@ class Lock(Lease):
             timeout = max(deadline - time.monotonic(), transport.settings.timeout)
 
     def _wait(self, name: bytes, deadline: float) -> pb.Fence:
-        request = pb.LockRequest(name=name, lease_id=self.id)
         if (left := deadline - time.monotonic()) > 0:
-            responses = Call(self._transport, left, self._scope).stream("WaitForLock", lambda: request)
-            with suppress(Unavailable), closing(responses):
-                return cast(pb.Fence, next(responses).fence)
-        # A timeout doesn't show whether the lock is held or the cluster is down, so ask.
-        request.no_wait = True
-        return cast(pb.Fence, Call(self._transport, None, self._scope).read("Lock", request).fence)
+            waiting = Scope("wait")
+            self._scope.on_close(waiting.close)
+            waiting.spawn(lambda: self._poll(name, waiting))
+            request = pb.LockRequest(name=name, lease_id=self.id)
+            responses = Call(self._transport, left, waiting).stream("WaitForLock", lambda: request)
+            try:
+                with suppress(Unavailable, Closed), closing(responses):
+                    return cast(pb.Fence, next(responses).fence)
+            finally:
+                waiting.finish()
+            self._scope.check()
+        # The end of the wait doesn't show whether it is our turn, the lock is held or the cluster is down, so ask.
+        return self._try(name, self._scope)
+
+    def _try(self, name: bytes, scope: Scope) -> pb.Fence:
+        request = pb.LockRequest(name=name, lease_id=self.id, no_wait=True)
+        return cast(pb.Fence, Call(self._transport, None, scope).read("Lock", request).fence)
+
+    def _poll(self, name: bytes, waiting: Scope) -> None:
+        """Ends the wait once it is this client's turn, in case the member that should say so hangs behind a proxy."""
+        while not waiting.wait(_POLL_SECONDS):
+            with suppress(Error):
+                self._try(name, waiting)
+                waiting.close()
 
     def _watch_key(self) -> None:
         request = pb.WatchRequest(key=self._fence.key, send_contents=True)

@@ -3,7 +3,6 @@
 import os
 import threading
 from collections.abc import Callable
-from typing import Any
 
 from kvd._errors import Closed
 
@@ -15,7 +14,7 @@ class Scope:
         self._what = what
         self._pid = os.getpid()
         self._closed = threading.Event()
-        self._call: Any = None
+        self._cancel: Callable[[], object] = lambda: None
         self._finishers: list[Callable[[], None]] = []
 
     @property
@@ -37,10 +36,11 @@ class Scope:
         """Sleeps, and returns early with True once the scope is closed."""
         return self.is_inherited or self._closed.wait(min(seconds, threading.TIMEOUT_MAX))
 
-    def attach(self, call: Any) -> None:
-        self._call = call
+    def on_close(self, cancel: Callable[[], object]) -> None:
+        """Sets the function that ends the current wait, in place of the previous one."""
+        self._cancel = cancel
         if self._closed.is_set():
-            call.cancel()
+            cancel()
 
     def spawn(self, work: Callable[[], None]) -> None:
         """Starts a thread, which must end soon after the scope is closed."""
@@ -62,5 +62,4 @@ class Scope:
         if self.is_inherited:
             return
         self._closed.set()
-        if self._call is not None:
-            self._call.cancel()
+        self._cancel()

@@ -13,7 +13,7 @@ from kvd._errors import InvalidRequest
 
 File = str | os.PathLike[str]
 
-_ENDPOINT = re.compile(r"(?:(https?)://)?(\[[\da-f:.]+(?:%[\w.-]+)?\]|[\w.-]+|(?=:))(?::(\d{1,5}))?/?", re.IGNORECASE)
+_ENDPOINT = re.compile(r"(?:(https?)://)?(\[[\da-f:.]+(?:%[\w.-]+)?\]|[\w.-]+|(?=:))(?::(\d{1,5}))?", re.IGNORECASE)
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 _DURATION_PART = r"(\d+\.?\d*|\.\d+)(ms|s|m|h)"
 
@@ -38,7 +38,7 @@ class Settings:
 
     def read_tls(self) -> grpc.ChannelCredentials:
         files = self.ca_file, self.key_file, self.cert_file
-        ca, key, cert = (_read(path).encode() if path else None for path in files)
+        ca, key, cert = (_read(path, "replace").encode() if path else None for path in files)
         # gRPC would report a bad file only as a failed connection.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
@@ -63,9 +63,9 @@ class Settings:
         return token
 
 
-def _read(path: Path) -> str:
+def _read(path: Path, errors: str = "strict") -> str:
     try:
-        text = path.read_text(encoding="utf-8-sig")
+        text = path.read_text("utf-8-sig", errors)
     except OSError as error:
         raise InvalidRequest(f"cannot read {path}: {error.strerror}") from None
     except UnicodeDecodeError:
@@ -87,7 +87,7 @@ def _path(file: File | None) -> Path | None:
 def _parse_endpoint(text: str, has_tls_files: bool) -> Endpoint:
     if text.startswith("unix:"):
         return Endpoint(text, has_tls_files)
-    match = _ENDPOINT.fullmatch(text)
+    match = _ENDPOINT.fullmatch(re.sub(r"(://[^/]+)/.*", r"\1", text))  # Like kvctl, ignore the path of a URL.
     if not match or not 0 < int(match[3] or 2379) < 65536:
         raise InvalidRequest(f"invalid endpoint {text!r}; use host, host:port, [IPv6]:port or https://host:port")
     scheme, host, port = match.groups()
@@ -96,9 +96,9 @@ def _parse_endpoint(text: str, has_tls_files: bool) -> Endpoint:
 
 def _parse_endpoints(endpoints: str | Iterable[str] | None, has_tls_files: bool) -> list[Endpoint]:
     if endpoints is None:
-        # `docker run --env-file` leaves quotes in the value.
-        endpoints = (_variable("ENDPOINTS") or "127.0.0.1").replace('"', "")
-    listed = (endpoints if isinstance(endpoints, str) else ",".join(endpoints)).split(",")
+        endpoints = _variable("ENDPOINTS") or "127.0.0.1"
+    # `docker run --env-file` leaves quotes in a value.
+    listed = (endpoints if isinstance(endpoints, str) else ",".join(endpoints)).replace('"', "").split(",")
     if parsed := [_parse_endpoint(text.strip(), has_tls_files) for text in listed if text.strip()]:
         return parsed
     raise InvalidRequest("the list of endpoints is empty")
@@ -129,6 +129,9 @@ def load_settings(
     token_file: File | None,
 ) -> Settings:
     """Fails with InvalidRequest if a setting would be ignored, or if a file is unusable."""
+    if "" in (ca_file, cert_file, key_file, user, password, password_file, token_file):
+        # It probably comes from an unset variable, and would silently turn off TLS or change the user.
+        raise InvalidRequest("a file name, user or password is empty; pass None to leave it unset")
     if token_file and (user or password or password_file):
         raise InvalidRequest("pass either token_file or a user with a password, not both")
     if password and password_file:

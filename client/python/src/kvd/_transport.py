@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from kvd._connection import PATIENCE, Connection
 from kvd._credentials import Credentials
-from kvd._errors import InvalidRequest
+from kvd._errors import Closed, InvalidRequest
 from kvd._scope import Scope
 from kvd._settings import Settings
 
@@ -32,31 +32,36 @@ class Transport:
         self.idle_sessions: deque[Session] = deque()
         self.leases: set[Lease] = set()
         self.scope = Scope("client")
-        self._lock = threading.Lock()
+        self.is_closing = False
+        self._lock = threading.RLock()  # A signal handler may use the client while its thread holds this.
         self._scopes: weakref.WeakSet[Scope] = weakref.WeakSet()
         self._tls = settings.read_tls()
         self._connection: Connection | None = None
         self._position = 0
         self._probe_timeout = PATIENCE
 
+    def check_open(self) -> None:
+        if self.is_closing:
+            raise Closed("the client is closed")
+
     def new_scope(self, what: str) -> Scope:
         """Returns a scope that closes with the client."""
         with self._lock:
-            self.scope.check()
+            self.check_open()
             self._scopes.add(scope := Scope(what))
             return scope
 
     def connection(self) -> Connection:
         """Returns the current connection, which the caller must release."""
         with self._lock:
-            if self._connection is None:
+            if (connection := self._connection) is None:
                 self.scope.check()
                 endpoint = self.settings.endpoints[self._position % len(self.settings.endpoints)]
                 with contextlib.suppress(InvalidRequest):  # The files may be in the middle of a rotation.
                     self._tls = self.settings.read_tls()
-                self._connection = Connection(endpoint, self._tls, self._probe_timeout)
-            self._connection.retain()
-            return self._connection
+                connection = self._connection = Connection(endpoint, self._tls, self._probe_timeout)
+            connection.retain()
+            return connection
 
     def leave(self, connection: Connection | None) -> None:
         """Sends later calls to the next endpoint, unless another thread has already moved on."""

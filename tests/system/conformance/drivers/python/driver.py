@@ -44,7 +44,7 @@ def run(op, key=None, value=None, name=None, prefix=None, ttl=None, fence=None, 
         case "get":
             return (pair := kv.get(key)) and pair.text
         case "delete":
-            return kv.delete(key)
+            return kv.delete(key) is not None
         case "increment":
             return kv.increment(key)
         case "scan":

@@ -48,7 +48,7 @@ def for_languages(*names):
 
 
 every_language = for_languages(*COMMANDS)
-with_caches = for_languages(*(name for name in COMMANDS if name != "cpp"))
+go_and_python = for_languages("go", "python")  # For the rules and features that the C++ library lacks.
 
 
 class Failed(Exception):

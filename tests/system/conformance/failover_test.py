@@ -9,9 +9,11 @@ import time
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.drivers import every_language, result
+from kvdtest.drivers import every_language, go_and_python, result
 from kvdtest.environment import STRICT
 from kvdtest.native import HOUR
+from kvdtest.printed import blocks
+from kvdtest.real_proxies import start_proxy
 
 
 @pytest.fixture(params=["list", "service"])
@@ -135,3 +137,38 @@ def test_a_hung_member_is_left(cluster, new_proxy, connect):
     assert result(turn)
     watcher.await_event("watch", "k", "v")
     assert not STRICT or time.monotonic() - began < 8
+
+
+@pytest.mark.long
+@pytest.mark.conformance
+@pytest.mark.needs("nginx")
+@go_and_python
+def test_a_hung_member_behind_a_proxy_that_balances_each_request(cluster, connect, stack):
+    """The other members keep answering on the same connection, so each long call has to notice by itself."""
+    _, settings = blocks("docs/operate/high-availability.md", "Run behind a proxy")
+    client = connect(start_proxy(stack, cluster, "nginx", settings))
+    leader = cluster.leader()
+    holder, names = connect(leader.endpoint), [str(number) for number in range(7)]
+    for name in names:
+        client.do("watch", name=name, prefix="k")
+        holder.do("lock", name=name, key=f"lock/{name}", ttl=HOUR)
+    turns = [client.start("lock", name=name, key=f"lock/{name}", ttl=HOUR) for name in names]
+    await_condition("the waiters", lambda: len(holder.do("scan", prefix="lock/")) == 2 * len(names))
+
+    next(member for member in cluster.members if member is not leader).signal(signal.SIGSTOP)
+    for name in names:
+        holder.do("release", name=name)
+    holder.do("put", key="k", value="v")
+
+    def have_noticed():
+        holder.do("increment", key="k2")  # This keeps the connection busy.
+        return all(turn.done() for turn in turns) and all(("k", "v") in client.events(name) for name in names)
+
+    await_condition("all watches and waiters", have_noticed)
+    assert all(map(result, turns))
+
+
+@go_and_python
+def test_an_endpoint_that_is_no_client_port_is_skipped(store, connect):
+    (member,) = store.members
+    assert connect(f"127.0.0.1:{member.peer_port},{member.endpoint}").do("increment", key="n") == 1

@@ -1,8 +1,9 @@
 """Leases and locks renew in the background, and their loss is reported."""
 
+import time
+
 from kvdtest.cluster import await_condition
 from kvdtest.drivers import every_language, fails_with, result
-from kvdtest.metrics import metric
 from kvdtest.native import HOUR
 
 
@@ -35,16 +36,12 @@ def test_a_lock_has_one_holder(client):
 
 
 @every_language
-def test_a_lease_is_renewed_until_it_is_released(store, client):
-    def renewals():
-        methods = "RenewLease", "LeaseKeepAlive"
-        return sum(metric(store.members[0], "grpc_server_handled_total", grpc_method=name) or 0 for name in methods)
-
+def test_a_lease_is_renewed_until_it_is_released(client):
     def outlives_its_ttl():  # On a busy machine, it may not.
-        before = renewals()
         if client.start("lease", name="lease", ttl=2, key="k", value="v").exception():
             return False
-        await_condition("renewals", lambda: renewals() > before + 4 or not client.do("held", name="lease"))
+        end = time.monotonic() + 4
+        await_condition("twice the TTL", lambda: time.monotonic() > end)
         return client.do("get", key="k") == "v" and client.do("held", name="lease")
 
     await_condition("a lease that outlives its TTL", outlives_its_ttl)
@@ -57,9 +54,9 @@ def test_a_paused_holder_knows_at_once_and_is_fenced(store, proxy, client, conne
     other = connect(store.endpoints)
     hold_briefly(client)
     with client.paused():
+        proxy.route()  # Only its own clock can tell it.
         other.do("lock", name="lock", key="lock", ttl=HOUR)
         other.do("put", key="k", value="new holder", fence="lock")
-        proxy.route()  # Only its own clock can tell it.
         held = client.start("held", name="lock")
     assert result(held) is False
     proxy.route(*store.members)

@@ -3,7 +3,7 @@
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.drivers import every_language, fails_with, with_caches
+from kvdtest.drivers import every_language, fails_with, go_and_python
 from kvdtest.environment import KVD, ROOT
 from kvdtest.native import HOUR
 from kvdtest.releases import await_raised, restoring
@@ -34,7 +34,7 @@ def test_a_restore_ends_watches_and_locks_but_not_the_client(store, proxy, clien
     assert client.do("increment", key="n") == 1
 
 
-@with_caches
+@go_and_python
 def test_a_cache_reloads_after_a_restore(store, proxy, client, stack):
     store.kvctl("put", "k_kept", "v")
     restored = restore(store, stack)

@@ -1,7 +1,7 @@
 """Watches resume without a gap or fail, and caches move from one whole revision to the next."""
 
 from kvdtest.cluster import await_condition
-from kvdtest.drivers import every_language, with_caches
+from kvdtest.drivers import every_language, go_and_python
 from kvdtest.native import KV, revision
 from kvdtest.users import Client
 
@@ -72,7 +72,7 @@ def test_a_watch_fails_instead_of_skipping_compacted_changes(store, proxy, clien
     assert client.await_watch_error("watch") == ("Compacted", [])
 
 
-@with_caches
+@go_and_python
 def test_a_cache_shows_only_whole_revisions_and_reloads_after_a_compaction(store, proxy, client):
     states = []
 

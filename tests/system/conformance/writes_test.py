@@ -3,7 +3,7 @@
 import pytest
 
 from kvdtest.cluster import await_condition
-from kvdtest.drivers import Failed, every_language, fails_with, result, with_caches
+from kvdtest.drivers import Failed, every_language, fails_with, go_and_python, result
 from kvdtest.metrics import metric
 from kvdtest.native import HOUR, KV, contents
 from kvdtest.users import Client
@@ -129,7 +129,7 @@ def test_a_write_in_doubt_never_gets_a_new_identity(store, proxy, connect):
     assert idle.do("increment", key="idle") == 2
 
 
-@with_caches
+@go_and_python
 def test_concurrent_updates_are_each_applied_once(proxy, client):
     letters = "abcdefghijklmnopqrstuvwxyz"
     futures = [client.start("append", key="k", value=letter) for letter in letters]

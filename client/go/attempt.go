@@ -21,17 +21,22 @@ type shape int
 const (
 	unary   shape = iota // It has a deadline.
 	paged                // It has a time limit for each response.
-	waiting              // It has no limit, and relies on the probe.
+	waiting              // It can last forever, so its connection is probed.
 )
 
 // An attempt is one try of a call, on one connection.
 type attempt struct {
-	kv        pb.KVClient
-	started   time.Time
+	conn      *connection
+	limit     time.Duration // For the first response.
+	silence   time.Duration // The limit for each later response.
+	since     time.Time     // When the current limit started.
+	responses int
 	trailer   metadata.MD
-	peer      peer.Peer // gRPC sets this only if the request got as far as a connection.
-	responded func()    // Only for streams.
-	advanced  bool      // Whether a stream has delivered anything.
+	peer      peer.Peer // gRPC sets this only if the request got a stream on a connection.
+
+	// These are only for streams.
+	resetTimer func(time.Duration)
+	responded  func()
 }
 
 // A sender sends a request once, and returns gRPC's error.
@@ -42,9 +47,15 @@ func (a *attempt) options() []grpc.CallOption {
 	return []grpc.CallOption{grpc.Trailer(&a.trailer), grpc.Peer(&a.peer)}
 }
 
-// receive returns the next response of a stream that must have one.
+// receive returns the next response of a stream that must have one. The time between two calls doesn't count against
+// the limit, so a slow consumer doesn't look like a silent member.
 func receive[T any](a *attempt, stream grpc.ServerStreamingClient[T]) (*T, error) {
+	if a.responses > 0 {
+		a.since = time.Now()
+		a.resetTimer(a.silence)
+	}
 	response, err := stream.Recv()
+	a.resetTimer(forever)
 	if err == io.EOF {
 		return nil, status.Error(codes.Unavailable, "the stream ended early")
 	}
@@ -52,28 +63,32 @@ func receive[T any](a *attempt, stream grpc.ServerStreamingClient[T]) (*T, error
 		a.trailer = stream.Trailer()
 		return nil, err
 	}
-	a.advanced = true
+	a.responses++
 	a.responded()
 	return response, nil
 }
 
-// try makes one attempt on conn, and leaves the member if it is to blame. It returns nil on success.
-func (cs *connections) try(call context.Context, conn *connection, how shape, limit time.Duration, a *attempt, send sender) *failure {
-	var ctx context.Context
+// try makes one attempt, and leaves the member if it is to blame. It returns nil on success.
+func (cs *connections) try(call context.Context, p policy, a *attempt, send sender) *failure {
+	conn, waits := a.conn, p.shape == waiting
+	ctx := call
 	var stop func()
-	switch how {
-	case unary:
-		ctx, stop = context.WithTimeout(call, limit)
-	case paged:
-		var restart func()
-		ctx, restart, stop = withIdleTimeout(call, limit)
-		a.responded = func() { restart(); cs.noteResponse(conn, false) }
-	case waiting:
+	if waits {
 		// The member isn't told the deadline, so that reaching it doesn't look like a failure of the member.
 		var cancel context.CancelCauseFunc
 		ctx, cancel = either(conn.waits, call)
-		stop = func() { cancel(nil) }
-		a.responded = func() { cs.noteResponse(conn, true) }
+		defer cancel(nil)
+	}
+	if p.shape == unary {
+		ctx, stop = context.WithTimeout(ctx, a.limit)
+	} else {
+		ctx, a.resetTimer, stop = withTimer(ctx, a.limit)
+		a.responded = func() {
+			cs.noteResponse(conn, waits)
+			if waits && a.responses > 1 {
+				a.silence = watchSilence // The link is fast enough, so earlier timeouts no longer matter.
+			}
+		}
 	}
 	defer stop()
 
@@ -86,7 +101,7 @@ func (cs *connections) try(call context.Context, conn *connection, how shape, li
 		err = send(ctx, a)
 	}
 	if err == nil {
-		cs.noteResponse(conn, how == waiting)
+		cs.noteResponse(conn, waits)
 		return nil
 	}
 
@@ -95,25 +110,27 @@ func (cs *connections) try(call context.Context, conn *connection, how shape, li
 		details: detailsIn(a.trailer), sent: a.peer.Addr != nil, atLogin: token == nil}
 	switch {
 	case !f.blamesMember():
-		cs.noteResponse(conn, how == waiting)
+		cs.noteResponse(conn, waits)
 		if f.code == codes.Unauthenticated {
 			cs.tokens.reject(token)
 			if token != nil && token.MD == nil && cs.settings.certFile != "" {
 				cs.leave(conn) // The certificate is the credential, and only a new connection can present a renewed one.
 			}
+		} else if f.code == codes.Unimplemented {
+			cs.leave(conn)
 		}
-	case how != waiting && (f.code == codes.DeadlineExceeded || f.code == codes.Canceled && timedOut(ctx)):
+	case (!waits || call.Err() == nil) && (f.code == codes.DeadlineExceeded || f.code == codes.Canceled && timedOut(ctx)):
 		f.code = codes.DeadlineExceeded
 		if f.details == nil {
-			f.message = "no response in " + time.Since(a.started).Round(time.Millisecond).String()
+			f.message = "no response in " + time.Since(a.since).Round(time.Millisecond).String()
 		}
-		cs.noteTimeout(conn, a.started)
+		cs.noteTimeout(conn, a.since, p.patience)
 	case call.Err() != nil:
 		if f.code == codes.Canceled {
 			f.message = "no response yet"
 		}
 	default:
-		if how == waiting && conn.waits.Err() != nil {
+		if waits && conn.waits.Err() != nil {
 			f.message = "the member stopped responding"
 		}
 		cs.leave(conn)

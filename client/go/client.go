@@ -60,14 +60,10 @@ func (c *Client) start(task func()) error {
 	return nil
 }
 
-// deadline returns that of ctx, or else the end of the client's timeout.
-func (c *Client) deadline(ctx context.Context) time.Time {
-	if deadline, ok := ctx.Deadline(); ok {
-		return deadline
-	}
-	return time.Now().Add(c.timeout)
-}
-
+// withTimeout adds the client's timeout unless ctx has a deadline.
 func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(ctx, c.deadline(ctx))
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, c.timeout)
 }

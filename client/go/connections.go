@@ -15,12 +15,8 @@ import (
 	pb "kvd/v1"
 )
 
-const (
-	// patience is how long a member may stay silent before the client suspects it.
-	patience = 2 * time.Second
-	// maxPatience caps the time limits that start at patience and double.
-	maxPatience = 64 * time.Second
-)
+// patience is how long a member may stay silent before the client suspects it.
+const patience = 2 * time.Second
 
 // connections keeps the connection that new attempts use, and earlier ones until their last attempt ends.
 type connections struct {
@@ -38,6 +34,7 @@ type connections struct {
 
 // A connection is a gRPC channel to one endpoint.
 type connection struct {
+	channel  *grpc.ClientConn
 	kv       pb.KVClient
 	endpoint int
 	ctx      context.Context // Ends when the channel closes.
@@ -122,7 +119,7 @@ func (cs *connections) open() error {
 	if err != nil {
 		return invalid("cannot use endpoint %q: %v", endpoint.name, err)
 	}
-	conn := &connection{kv: pb.NewKVClient(channel), endpoint: cs.next, heard: time.Now()}
+	conn := &connection{channel: channel, kv: pb.NewKVClient(channel), endpoint: cs.next, heard: time.Now()}
 	conn.ctx, conn.close = context.WithCancel(cs.ctx)
 	conn.waits, conn.endWaits = context.WithCancel(conn.ctx)
 	context.AfterFunc(conn.ctx, func() { channel.Close() })
@@ -156,7 +153,7 @@ func (cs *connections) noteResponse(conn *connection, waits bool) {
 }
 
 // noteTimeout records an attempt that timed out, and leaves the member if it has stalled for long enough.
-func (cs *connections) noteTimeout(conn *connection, started time.Time) {
+func (cs *connections) noteTimeout(conn *connection, started time.Time, patience time.Duration) {
 	cs.mu.Lock()
 	if conn.answered.After(started) {
 		started = conn.answered

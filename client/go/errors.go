@@ -35,9 +35,10 @@ var (
 	ErrPermissionDenied = errors.New("permission denied")
 	// ErrInvalidRequest means that an argument or a setting is wrong, or that a value can't be incremented.
 	ErrInvalidRequest = errors.New("invalid request")
-	// ErrLimitExceeded means that the store is full, or that the call would exceed a quota or a size limit.
+	// ErrLimitExceeded means that the store is full, that the call would exceed a quota or a size limit, or that it
+	// was still rejected at its deadline because of a rate limit or overload.
 	ErrLimitExceeded = errors.New("a limit was exceeded")
-	// ErrUnsupported means that the cluster is too old for the call.
+	// ErrUnsupported means that the cluster is too old for the call, or that no endpoint is a client port of kvd.
 	ErrUnsupported = errors.New("the cluster doesn't support the call")
 	// ErrClosed means that the client, watch or cache has been closed.
 	ErrClosed = errors.New("closed")
@@ -57,12 +58,14 @@ type Error struct {
 func (e *Error) Error() string   { return "kvd: " + e.message }
 func (e *Error) Unwrap() []error { return e.matches }
 
-// IsTransient reports whether err can be the result of an outage: [ErrUnavailable], [ErrOutcomeUnknown],
-// [ErrLeaseLost] or [ErrLockLost]. A program that must outlast outages can start its work over in those cases,
-// provided that it is safe to repeat a write that may have been applied.
+// IsTransient reports whether err can be the result of an outage or of overload: [ErrUnavailable],
+// [ErrOutcomeUnknown], [ErrLeaseLost], [ErrLockLost], or the [ErrLimitExceeded] of a call that was retried until its
+// deadline. A program that must outlast outages can start its work over in those cases, provided that it is safe to
+// repeat a write that may have been applied.
 func IsTransient(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) ||
-		errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrLockLost)
+		errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrLockLost) ||
+		errors.Is(err, ErrLimitExceeded) && errors.Is(err, context.DeadlineExceeded)
 }
 
 func newError(message string, matches ...error) *Error {

@@ -49,7 +49,8 @@ func (f *failure) asError() *Error {
 	message := f.message
 	switch {
 	case f.code == codes.Unimplemented:
-		message = "this call needs cluster version 5; upgrade all members to kvd 0.5 or later: " + message
+		message = "the endpoint isn't kvd's client port, or this call needs cluster version 5 " +
+			"(upgrade all members to kvd 0.5 or later): " + message
 	case f.details.GetReason() == pb.ErrorDetails_REASON_CREDENTIALS_MISSING: // The member's advice is for bare stubs.
 		message = "the cluster needs credentials; use WithUser or WithTokenFile, or set KVCTL_USER or KVCTL_TOKEN_FILE"
 	}

@@ -11,9 +11,11 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
@@ -24,7 +26,10 @@ import (
 	pb "kvd/v1"
 )
 
-const testCluster = 7
+const (
+	testCluster = 7
+	maxStreams  = 8 // For each connection.
+)
 
 func TestMain(m *testing.M) {
 	for _, variable := range os.Environ() {
@@ -71,12 +76,14 @@ func newFake(t *testing.T, settings ...Setting) (*fake, *Client) {
 	f.on("RenewLease", renewed)
 	f.on("RevokeLease", succeed)
 	f.on("BatchGet", succeed)
-	f.on("Watch", hang)
+	f.on("Watch", send(changes(5)).then(hang))
 	listeners := map[string]*bufconn.Listener{}
 	for member := range 3 {
 		listener := bufconn.Listen(1 << 16)
 		listeners[fmt.Sprint("127.0.0.1:", member+1)] = listener
-		server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return f.serve(member, s) }))
+		server := grpc.NewServer(grpc.MaxConcurrentStreams(maxStreams),
+			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
+			grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return f.serve(member, s) }))
 		go server.Serve(listener)
 		t.Cleanup(server.Stop)
 	}
@@ -111,6 +118,14 @@ func (f *fake) received(method string) []call {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.calls[method]
+}
+
+// members returns which member got each call of a method.
+func (f *fake) members(method string) (members []int) {
+	for _, c := range f.received(method) {
+		members = append(members, c.member)
+	}
+	return members
 }
 
 func (f *fake) serve(member int, stream grpc.ServerStream) error {
@@ -183,6 +198,8 @@ var (
 	renewed        = send(&pb.RenewLeaseResponse{TtlSeconds: 9, ClusterId: testCluster})
 	broken         = fail(codes.Unavailable, nil)
 	noLeader       = reject(codes.Unavailable, pb.ErrorDetails_REASON_NO_LEADER)
+	rateLimited    = reject(codes.ResourceExhausted, pb.ErrorDetails_REASON_RATE_LIMITED)
+	lockHeld       = reject(codes.FailedPrecondition, pb.ErrorDetails_REASON_LOCK_HELD)
 	denied         = reject(codes.PermissionDenied, pb.ErrorDetails_REASON_PERMISSION_DENIED)
 	tokenExpired   = reject(codes.Unauthenticated, pb.ErrorDetails_REASON_TOKEN_INVALID)
 	sessionExpired = reject(codes.Aborted, pb.ErrorDetails_REASON_SESSION_EXPIRED)

@@ -165,11 +165,12 @@ func (l *Lease) renew() {
 			sleep(l.ctx, min(due, time.Second))
 			continue
 		}
+		p.patience = min(patience, l.ttl/4)
 		var sent instant
 		var response *pb.RenewLeaseResponse
 		err := l.client.retry(l.ctx, p, func(ctx context.Context, a *attempt) (err error) {
 			sent = now()
-			response, err = a.kv.RenewLease(ctx, &pb.RenewLeaseRequest{LeaseId: l.id}, a.options()...)
+			response, err = a.conn.kv.RenewLease(ctx, &pb.RenewLeaseRequest{LeaseId: l.id}, a.options()...)
 			return err
 		})
 		switch {

@@ -6,12 +6,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	pb "kvd/v1"
 )
 
 var acquired = send(&pb.LockResponse{Fence: &pb.Fence{Key: []byte("l/1"), Token: 5, ClusterId: testCluster}, ClusterId: testCluster})
+
+// queue answers as a member does while another client holds the lock.
+func queue(c call) error {
+	if c.request.(*pb.LockRequest).NoWait {
+		return lockHeld(c)
+	}
+	return hang(c)
+}
 
 func after(delay time.Duration, next step) step {
 	return func(c call) error { time.Sleep(delay); return next(c) }
@@ -51,6 +57,19 @@ func TestLeaseLoss(t *testing.T) {
 	}
 }
 
+func TestShortLeaseOutlivesAHungMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("GrantLease", send(&pb.GrantLeaseResponse{LeaseId: 1, TtlSeconds: 2, ClusterId: testCluster}))
+		f.on("RenewLease", hang, renewed)
+		lease, err := c.Lease(t.Context(), 2*time.Second)
+		check(t, err)
+		time.Sleep(3 * time.Second)
+		check(t, lease.Err())
+		expect(t, f.members("RenewLease"), "[0 1]")
+	})
+}
+
 func TestHeldConsultsEveryClock(t *testing.T) {
 	for clock := range 2 {
 		synctest.Test(t, func(t *testing.T) {
@@ -70,7 +89,7 @@ func TestHeldConsultsEveryClock(t *testing.T) {
 func TestLock(t *testing.T) {
 	inFakeTime(t, "a waiter that loses its lease starts over", func(t *testing.T) {
 		f, c := newFake(t)
-		f.on("Lock", broken, after(time.Minute, leaseNotFound), acquired)
+		f.on("Lock", broken, after(3*time.Second, leaseNotFound), acquired)
 		lock, err := c.Lock(t.Context(), "l")
 		check(t, err)
 		expect(t, []any{lock.ID(), lock.Token(), revokedLeases(f)}, "[2 5 [1]]")
@@ -80,15 +99,42 @@ func TestLock(t *testing.T) {
 	})
 	inFakeTime(t, "a waiter that gives up revokes its lease", func(t *testing.T) {
 		f, c := newFake(t)
-		f.on("Lock", hang)
+		f.on("Lock", queue)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, err := c.Lock(ctx, "l")
 		expectError(t, err, ErrLockHeld, context.DeadlineExceeded)
-		f.on("Lock", reject(codes.FailedPrecondition, pb.ErrorDetails_REASON_LOCK_HELD))
+		f.on("Lock", lockHeld)
 		_, err = c.TryLock(t.Context(), "l")
 		expectError(t, err, ErrLockHeld)
 		expect(t, revokedLeases(f), "[1 2]")
+	})
+	inFakeTime(t, "a waiter asks whether it is first", func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Lock", queue, queue, acquired)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		start := time.Now()
+		lock, err := c.Lock(ctx, "l")
+		check(t, err)
+		r := f.received("Lock")[2].request.(*pb.LockRequest)
+		expect(t, []any{time.Since(start), lock.Token(), r.NoWait, r.LeaseId}, "[10s 5 true 1]")
+	})
+	inFakeTime(t, "waiters beyond the stream limit queue on a new connection", func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Lock", queue)
+		f.on("GrantLease", after(time.Second, send(&pb.GrantLeaseResponse{TtlSeconds: 3600, ClusterId: testCluster})))
+		for range maxStreams + 1 {
+			go c.Lock(t.Context(), "l")
+		}
+		time.Sleep(time.Minute)
+		waits := map[int]int{}
+		for _, c := range f.received("Lock") {
+			if !c.request.(*pb.LockRequest).NoWait {
+				waits[c.member]++
+			}
+		}
+		expect(t, waits, map[int]int{0: maxStreams, 1: 1}) // Nobody was canceled, which would cost a place in the queue.
 	})
 	inFakeTime(t, "a holder notices that its key was deleted", func(t *testing.T) {
 		deletion := changes(6, "l/1")

@@ -5,13 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
+	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "kvd/v1"
 )
 
-const defaultLockTTL = 10 // In seconds.
+const (
+	defaultLockTTL = 10 // In seconds.
+	pollInterval   = 5 * time.Second
+)
 
 // A Lock is one acquisition of a lock. Its lease says whether it is still held, and releases it. Pass it to
 // [WithFence] to protect a write, and to [WithLease] for a key that should go with it.
@@ -66,7 +73,7 @@ func (c *Client) lock(ctx context.Context, name string, waits bool, opts []Optio
 			return nil, errClientClosed
 		}
 		lost := lease != nil && errors.Is(err, ErrLeaseLost)
-		outage := !first && errors.Is(err, ErrUnavailable) && ctx.Err() == nil
+		outage := !first && IsTransient(err) && ctx.Err() == nil
 		if !lost && !outage {
 			return nil, err
 		}
@@ -78,31 +85,61 @@ func (c *Client) lock(ctx context.Context, name string, waits bool, opts []Optio
 func (l *Lease) acquire(ctx context.Context, waits bool) (*Lock, error) {
 	call, cancel := either(ctx, l.ctx)
 	defer cancel(nil)
-	var p policy
-	queued := false // Whether the call ended while a member had it in the queue.
+	take := l.tryLock
 	if waits {
-		p = policy{shape: waiting, onFailure: func(f *failure) {
-			queued = f.sent && f.code == codes.Canceled && ctx.Err() != nil
-		}}
+		take = l.waitForLock
 	}
-	request := &pb.LockRequest{Name: bytesOf(l.lock), LeaseId: l.id, NoWait: !waits}
-	var response *pb.LockResponse
-	err := l.client.retry(call, p, func(ctx context.Context, a *attempt) (err error) {
-		response, err = a.kv.Lock(ctx, request, a.options()...)
-		return err
-	})
+	response, err := take(call)
 	if err == nil && response.ClusterId != l.cluster {
 		l.lose(otherCluster)
 	}
-	switch {
-	case !l.Held():
+	if !l.Held() {
 		return nil, l.Err()
-	case err == nil:
-		return &Lock{l, response.Fence}, nil
-	case queued && timedOut(ctx):
-		return nil, newError(fmt.Sprintf("timed out waiting for the lock %q", l.lock), ErrLockHeld, context.DeadlineExceeded)
 	}
-	return nil, err
+	if err != nil {
+		return nil, err
+	}
+	return &Lock{l, response.Fence}, nil
+}
+
+func (l *Lease) tryLock(ctx context.Context) (*pb.LockResponse, error) {
+	return invoke(ctx, l.client, policy{}, pb.KVClient.Lock, &pb.LockRequest{Name: bytesOf(l.lock), LeaseId: l.id, NoWait: true})
+}
+
+func (l *Lease) waitForLock(ctx context.Context) (response *pb.LockResponse, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// Behind a proxy, the member that should end the wait can hang while others answer the probe.
+	var polled atomic.Pointer[pb.LockResponse]
+	go func() {
+		for sleep(ctx, pollInterval) {
+			if response, err := l.tryLock(ctx); err == nil {
+				polled.Store(response)
+				cancel()
+			}
+		}
+	}()
+	queued := false // Whether the wait ended while a member had it in the queue.
+	err = l.client.retry(ctx, policy{shape: waiting}, func(attemptCtx context.Context, a *attempt) error {
+		// Unlike the stub, this shows when the call has a stream. Only getting one has a time limit.
+		stream, err := a.conn.channel.NewStream(attemptCtx, &grpc.StreamDesc{}, pb.KV_Lock_FullMethodName)
+		if err != nil {
+			return err
+		}
+		a.resetTimer(forever)
+		if err = stream.SendMsg(&pb.LockRequest{Name: bytesOf(l.lock), LeaseId: l.id}); err == nil {
+			response, err = receive(a, &grpc.GenericClientStream[pb.LockRequest, pb.LockResponse]{ClientStream: stream})
+		}
+		queued = status.Code(err) == codes.Canceled && ctx.Err() != nil
+		return err
+	})
+	if response := polled.Load(); response != nil {
+		return response, nil
+	}
+	if queued && timedOut(ctx) {
+		err = newError(fmt.Sprintf("timed out waiting for the lock %q", l.lock), ErrLockHeld, context.DeadlineExceeded)
+	}
+	return response, err
 }
 
 // watchKey ends the lock as soon as its key is deleted, which the next renewal would notice late or not at all.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	pb "kvd/v1"
@@ -35,7 +37,7 @@ func (cs *connections) probe(conn *connection) {
 		if answered {
 			conn.heard, cs.probeLimit = time.Now(), patience
 		} else if hung {
-			cs.probeLimit = min(2*limit, maxPatience)
+			cs.probeLimit = min(2*limit, 32*patience)
 		}
 		cs.mu.Unlock()
 		if hung {
@@ -46,17 +48,19 @@ func (cs *connections) probe(conn *connection) {
 	}
 }
 
-// sendProbe reports whether the member answers within limit. If it doesn't, this takes the whole limit, so that
-// other responses have time to arrive.
+// sendProbe returns false if the member leaves a probe unanswered. That takes the whole limit, so that other responses
+// have time to arrive.
 func (cs *connections) sendProbe(conn *connection, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(conn.ctx, limit)
 	defer cancel()
 	if token := cs.tokens.current.Load(); token != nil {
 		ctx = metadata.NewOutgoingContext(ctx, token.MD)
 	}
-	_, err := conn.kv.BatchGet(ctx, &pb.BatchGetRequest{AllowStale: true})
-	// A rejection, such as that of an expired token, is an answer too.
-	if f := (failure{code: status.Code(err)}); !f.blamesMember() {
+	var sentTo peer.Peer
+	_, err := conn.kv.BatchGet(ctx, &pb.BatchGetRequest{AllowStale: true}, grpc.Peer(&sentTo))
+	// A rejection, such as that of an expired token, is an answer too. A probe that got no stream, because the
+	// connection is at its limit, says nothing about the member.
+	if f := (failure{code: status.Code(err)}); !f.blamesMember() || sentTo.Addr == nil {
 		return true
 	}
 	<-ctx.Done()

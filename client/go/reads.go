@@ -53,9 +53,9 @@ func (c *Client) Scan(ctx context.Context, prefix string, opts ...Option) ([]Pai
 	}
 	restart := func() {}
 	if _, ok := ctx.Deadline(); !ok {
-		var stop func()
-		ctx, restart, stop = withIdleTimeout(ctx, c.timeout)
+		timed, reset, stop := withTimer(ctx, c.timeout)
 		defer stop()
+		ctx, restart = timed, func() { reset(c.timeout) }
 	}
 	for pause := (backoff{}); ; sleep(ctx, pause.next()) {
 		s := scan{first: max(prefix, o.from), end: endOfPrefix(prefix), limit: o.limit, onResponse: restart}
@@ -89,7 +89,7 @@ func (s *scan) resume(ctx context.Context, a *attempt) error {
 			return nil
 		}
 	}
-	stream, err := a.kv.Scan(ctx, request)
+	stream, err := a.conn.kv.Scan(ctx, request)
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (s *scan) resume(ctx context.Context, a *attempt) error {
 		}
 		// Only this field proves that the result is complete, because a proxy can end a stream without an error.
 		if response.More != nil {
-			_, _ = stream.Recv() // Take the end of the stream, so that returning doesn't reset it.
+			_, _ = receive(a, stream) // Take the end of the stream, so that returning doesn't reset it.
 			return nil
 		}
 	}

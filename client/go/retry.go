@@ -1,6 +1,7 @@
 package kvd
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,11 +14,14 @@ import (
 	pb "kvd/v1"
 )
 
+// watchSilence is how long a watch may be silent. Members report progress at least every 11 seconds.
+const watchSilence = 15 * time.Second
+
 // A policy says how a call is retried.
 type policy struct {
 	shape shape
-	// deadline, if set, ends a unary call. It isn't in the context, so that a call that succeeds needs only one timer.
-	deadline time.Time
+	// patience, if set, replaces the constant for a call that must leave a hung member sooner.
+	patience time.Duration
 	// tracksDoubt is for writes. Once an attempt is in doubt, only a final result ends the call with a known outcome.
 	tracksDoubt bool
 	// onFailure, if set, is told of each failed attempt.
@@ -27,11 +31,13 @@ type policy struct {
 // retry sends a request until it succeeds, fails for good, or ctx ends.
 func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 	var (
-		pause             backoff
-		limit             = patience
-		last              lastFailures
-		inDoubt, rejected bool
+		pause                 backoff
+		last                  lastFailures
+		limited               *failure // Set while backpressure is what holds the call up.
+		timeouts, unsupported int
+		inDoubt, rejected     bool
 	)
+	p.patience = cmp.Or(p.patience, patience)
 	for ctx.Err() == nil {
 		conn, err := c.conns.acquire(p.shape == waiting)
 		if err != nil && inDoubt {
@@ -39,20 +45,22 @@ func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 		} else if err != nil {
 			return err
 		}
-		a := &attempt{kv: conn.kv, started: time.Now()}
-		if !p.deadline.IsZero() {
-			limit = min(limit, p.deadline.Sub(a.started))
+		started := time.Now()
+		// The second limit is short too, because the next connection may reach the same hung member.
+		limit := p.patience * [...]time.Duration{1, 1, 4, 8, 16, 32}[timeouts]
+		a := &attempt{conn: conn, limit: limit, silence: limit, since: started}
+		if p.shape == waiting {
+			a.silence = watchSilence << timeouts
 		}
-		f := c.conns.try(ctx, conn, p.shape, limit, a, send)
+		f := c.conns.try(ctx, p, a, send)
 		c.conns.release(conn, p.shape == waiting)
 		if f == nil {
 			return nil
 		}
-		if !p.deadline.IsZero() {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithDeadline(ctx, p.deadline)
-			defer cancel()
-			p.deadline = time.Time{}
+		if f.isBackpressure() {
+			limited = f
+		} else if ctx.Err() == nil {
+			limited = nil
 		}
 		last.add(f, ctx.Err() != nil)
 		if p.onFailure != nil {
@@ -60,10 +68,20 @@ func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 		}
 
 		// A stream or wait that worked for a while starts over, because this failure is a new one.
-		if p.shape == paged && a.advanced || p.shape == waiting && time.Since(a.started) > maxPause {
+		if p.shape == paged && a.responses > 0 || p.shape == waiting && time.Since(started) > maxPause {
 			pause, rejected = backoff{}, false
 		}
-		needsToken := f.code == codes.Unauthenticated && !f.atLogin && (!rejected || a.advanced)
+		switch {
+		case p.shape == waiting && a.responses > 1:
+			timeouts = 0
+		case f.code == codes.DeadlineExceeded:
+			timeouts = min(timeouts+1, 5)
+		case f.code == codes.Unimplemented:
+			unsupported++
+		}
+		// This endpoint may be another port of kvd, and the next one a client port.
+		triesNext := f.code == codes.Unimplemented && unsupported < len(c.conns.settings.endpoints)
+		needsToken := f.code == codes.Unauthenticated && !f.atLogin && (!rejected || a.responses > 0)
 		rejected = needsToken
 		final := f.details.GetIsFinal()
 		sessionGone := f.details.GetReason() == pb.ErrorDetails_REASON_SESSION_EXPIRED
@@ -74,11 +92,8 @@ func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 		case inDoubt && (final || sessionGone):
 			return outcomeUnknown("its result is no longer known" + last.String())
 		case inDoubt:
-		case final || sessionGone || !(f.blamesMember() || f.isBackpressure() || needsToken):
+		case final || sessionGone || !(f.blamesMember() || f.isBackpressure() || needsToken || triesNext):
 			return f.asError()
-		}
-		if f.code == codes.DeadlineExceeded {
-			limit = min(2*limit, maxPatience)
 		}
 		select {
 		case <-time.After(pause.next()):
@@ -89,6 +104,9 @@ func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 	err := interrupted(ctx, last.String())
 	if inDoubt {
 		return outcomeUnknown(err.message, ctx.Err())
+	}
+	if limited != nil && timedOut(ctx) {
+		err.Details, err.matches = limited.details, []error{ErrLimitExceeded, context.DeadlineExceeded, context.Cause(ctx)}
 	}
 	return err
 }
@@ -123,11 +141,10 @@ type rpc[Request, Response any] func(pb.KVClient, context.Context, Request, ...g
 
 // invoke retries a unary RPC.
 func invoke[Request, Response any](ctx context.Context, c *Client, p policy, method rpc[Request, Response], request Request) (response Response, err error) {
-	if p.deadline.IsZero() {
-		p.deadline = c.deadline(ctx)
-	}
+	ctx, cancel := c.withTimeout(ctx)
+	defer cancel()
 	err = c.retry(ctx, p, func(ctx context.Context, a *attempt) (err error) {
-		response, err = method(a.kv, ctx, request, a.options()...)
+		response, err = method(a.conn.kv, ctx, request, a.options()...)
 		return err
 	})
 	return response, err

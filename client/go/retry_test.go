@@ -26,7 +26,6 @@ func identities(f *fake) (ids []string) {
 }
 
 func TestWriteOutcomes(t *testing.T) {
-	rateLimited := reject(codes.ResourceExhausted, pb.ErrorDetails_REASON_RATE_LIMITED)
 	deniedInDoubt := fail(codes.PermissionDenied, &pb.ErrorDetails{Outcome: pb.ErrorDetails_OUTCOME_UNKNOWN})
 	for _, test := range []struct {
 		name   string
@@ -37,6 +36,9 @@ func TestWriteOutcomes(t *testing.T) {
 		{"lost response", []step{broken, succeed}, nil, "[s1/1 s1/2]"},
 		{"hung member", []step{hang, succeed}, nil, "[s1/1 s1/2]"},
 		{"rate limit", []step{rateLimited, succeed}, nil, "[s1/1 s1/2]"},
+		{"lasting rate limit", []step{noLeader, rateLimited}, []error{ErrLimitExceeded, context.DeadlineExceeded}, "[s1/1 s1/2]"},
+		{"rate limit, then no leader", []step{rateLimited, noLeader}, []error{ErrUnavailable}, "[s1/1 s1/2]"},
+		{"doubt, then rate limit", []step{broken, rateLimited}, []error{ErrOutcomeUnknown}, "[s1/1 s1/2]"},
 		{"no leader", []step{noLeader}, []error{ErrUnavailable, context.DeadlineExceeded}, "[s1/1 s1/2]"},
 		{"denied", []step{denied, succeed}, []error{ErrPermissionDenied}, "[s1/1 s1/2]"},
 		{"denied without details", []step{fail(codes.PermissionDenied, nil)}, []error{ErrPermissionDenied}, "[s1/1 s1/2]"},
@@ -106,7 +108,8 @@ func TestOldClusterIsReadOnly(t *testing.T) {
 		expect(t, len(f.received("OpenSession")), 0)
 		_, err = c.Put(t.Context(), "k", "v")
 		expectError(t, err, ErrUnsupported)
-		expectMention(t, err, "cluster version 5")
+		expectMention(t, err, "cluster version 5", "client port")
+		expect(t, f.members("OpenSession"), "[0 1 2]")
 		expect(t, len(f.received("Put")), 0)
 	})
 }
@@ -121,11 +124,7 @@ func TestOnlyLongSilenceCostsAConnection(t *testing.T) {
 			cancel()
 			expectError(t, err, ErrUnavailable)
 		}
-		var members []int
-		for _, get := range f.received("Get") {
-			members = append(members, get.member)
-		}
-		expect(t, members, "[0 0 0 0 1]")
+		expect(t, f.members("Get"), "[0 0 0 0 1]")
 	})
 }
 
@@ -146,10 +145,53 @@ func TestTimeoutCoversTheWholeWrite(t *testing.T) {
 func TestSlowClusterStillCompletesCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(t)
-		f.on("Get", func(c call) error { time.Sleep(3 * time.Second); return succeed(c) })
+		f.on("Get", after(4500*time.Millisecond, succeed))
 		_, err := c.Get(t.Context(), "k")
 		check(t, err)
-		expect(t, len(f.received("Get")), 2)
+		expect(t, len(f.received("Get")), 3)
+	})
+}
+
+func TestAttemptLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(t, WithTimeout(time.Hour))
+		limits := make(chan time.Duration, 7)
+		f.on("Get", func(c call) error {
+			deadline, _ := c.Context().Deadline()
+			if limits <- time.Until(deadline); len(limits) == cap(limits) {
+				return succeed(c)
+			}
+			return hang(c)
+		})
+		_, err := c.Get(t.Context(), "k")
+		check(t, err)
+		for _, seconds := range []time.Duration{2, 2, 8, 16, 32, 64, 64} {
+			expect(t, <-limits, seconds*time.Second)
+		}
+	})
+}
+
+func TestEndpointThatIsNoClientPortIsSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Get", fail(codes.Unimplemented, nil), succeed)
+		_, err := c.Get(t.Context(), "k")
+		check(t, err)
+		expect(t, f.members("Get"), "[0 1]")
+	})
+}
+
+func TestOnlyLimitsThatPassAreTransient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(t)
+		for reason, transient := range map[pb.ErrorDetails_Reason]bool{
+			pb.ErrorDetails_REASON_OVERLOADED: true, pb.ErrorDetails_REASON_UNSPECIFIED: false,
+		} {
+			f.on("Get", reject(codes.ResourceExhausted, reason))
+			_, err := c.Get(t.Context(), "k")
+			expectError(t, err, ErrLimitExceeded)
+			expect(t, []any{IsTransient(err), reasonOf(err)}, []any{transient, reason})
+		}
 	})
 }
 

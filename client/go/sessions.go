@@ -39,11 +39,12 @@ func (s *sessions) clear() {
 
 // invokeOnce retries a write so that it takes effect at most once. id points to the request's WriteId field.
 func invokeOnce[Request, Response any](ctx context.Context, c *Client, p policy, method rpc[Request, Response], request Request, id **pb.WriteId) (response Response, err error) {
-	p.deadline = c.deadline(ctx)
+	ctx, cancel := c.withTimeout(ctx)
+	defer cancel()
 	for pause := (backoff{}); ; sleep(ctx, pause.next()) {
 		session := c.sessions.take()
 		if session == nil {
-			opened, err := invoke(ctx, c, policy{deadline: p.deadline}, pb.KVClient.OpenSession, &pb.OpenSessionRequest{})
+			opened, err := invoke(ctx, c, policy{}, pb.KVClient.OpenSession, &pb.OpenSessionRequest{})
 			if err != nil {
 				return response, err
 			}

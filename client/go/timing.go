@@ -2,6 +2,7 @@ package kvd
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"time"
 )
@@ -28,11 +29,14 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// withIdleTimeout is like context.WithTimeout, but the time starts over at each call of restart.
-func withIdleTimeout(parent context.Context, d time.Duration) (ctx context.Context, restart, stop func()) {
+// forever is a time limit that is never reached.
+const forever = time.Duration(math.MaxInt64)
+
+// withTimer is like context.WithTimeout, but reset can replace the time that is left.
+func withTimer(parent context.Context, d time.Duration) (ctx context.Context, reset func(time.Duration), stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	timer := time.AfterFunc(d, func() { cancel(context.DeadlineExceeded) })
-	return ctx, func() { timer.Reset(d) }, func() { timer.Stop(); cancel(nil) }
+	return ctx, func(d time.Duration) { timer.Reset(d) }, func() { timer.Stop(); cancel(nil) }
 }
 
 // either returns a child of parent that also ends when other does, with the same cause.

@@ -65,14 +65,14 @@ func (t *tokens) get(ctx context.Context, a *attempt) (*token, error) {
 	secret, err := t.secret()
 	if err != nil {
 		// The file was readable at Connect, so it is probably being replaced. This error is retried.
-		return nil, status.Error(codes.ResourceExhausted, textOf(err))
+		return nil, status.Error(codes.Unavailable, textOf(err))
 	}
 	fresh := &token{}
 	if t.settings.tokenFile != "" {
 		fresh = bearer(secret)
 	} else if t.settings.user != "" {
 		request := &pb.AuthenticateRequest{User: t.settings.user, Password: secret}
-		response, err := a.kv.Authenticate(metadata.NewOutgoingContext(ctx, nil), request, grpc.Trailer(&a.trailer))
+		response, err := a.conn.kv.Authenticate(metadata.NewOutgoingContext(ctx, nil), request, grpc.Trailer(&a.trailer))
 		if err == nil {
 			fresh = bearer(response.Token)
 		} else if status.Code(err) != codes.FailedPrecondition { // That code means that authentication is off.

@@ -135,7 +135,7 @@ func (f *follower) resume(ctx context.Context, a *attempt) error {
 		f.request.Start = &pb.WatchRequest_AfterRevision{AfterRevision: f.after.Number}
 		f.request.ClusterId = f.after.Cluster
 	}
-	stream, err := a.kv.Watch(ctx, f.request)
+	stream, err := a.conn.kv.Watch(ctx, f.request)
 	if err != nil {
 		return err
 	}

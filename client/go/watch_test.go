@@ -96,11 +96,51 @@ func TestProbe(t *testing.T) {
 	}
 }
 
+func TestSilentWatchResumes(t *testing.T) {
+	inFakeTime(t, "with a limit that doubles until a stream advances", func(t *testing.T) {
+		f, c := newFake(t)
+		silent := send(changes(1)).then(hang)
+		f.on("Watch", silent, silent, send(changes(1), changes(2)).then(hang), silent)
+		_, err := c.Watch(t.Context(), "k")
+		check(t, err)
+		var streams []int
+		for _, seconds := range []time.Duration{14, 2, 28, 2, 13, 3} {
+			time.Sleep(seconds * time.Second)
+			streams = append(streams, len(f.received("Watch")))
+		}
+		expect(t, streams, "[1 2 2 3 3 4]")
+	})
+	inFakeTime(t, "but not because its consumer is slow", func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Watch", send(changes(1), changes(2, "k")).then(hang))
+		_, err := c.Watch(t.Context(), "k")
+		check(t, err)
+		time.Sleep(time.Minute)
+		expect(t, len(f.received("Watch")), 1)
+	})
+}
+
+func TestWatchesBeyondTheStreamLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Watch", func(c call) error {
+			for c.SendMsg(changes(1)) == nil && sleep(c.Context(), time.Second) {
+			}
+			return nil
+		})
+		for range maxStreams + 1 {
+			_, err := c.Watch(t.Context(), "k")
+			check(t, err)
+		}
+		expect(t, f.members("Watch"), "[0 0 0 0 0 0 0 0 1]")
+	})
+}
+
 func TestCacheKeepsItsContentsWhileItReloads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(t)
 		f.on("Scan", send(page(5, true, "b", "a")), noLeader)
-		f.on("Watch", send(changes(6, "c"), fragment(7, "half")).then(compacted), hang)
+		f.on("Watch", send(changes(6, "c"), fragment(7, "half")).then(compacted), send(&pb.WatchResponse{Revision: 2, ClusterId: 8}).then(hang))
 		cache, err := c.Cache(t.Context(), "")
 		check(t, err)
 		time.Sleep(time.Minute)
@@ -134,7 +174,7 @@ func TestSnapshotsSkipProgressUpdates(t *testing.T) {
 		})
 		cache, err := c.Cache(t.Context(), "")
 		check(t, err)
-		time.AfterFunc(time.Minute, cache.Close)
+		time.AfterFunc(10*time.Second, cache.Close)
 		var seen []any
 		for pairs, revision := range cache.Snapshots(t.Context()) {
 			seen = append(seen, keysOf(pairs), revision)

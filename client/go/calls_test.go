@@ -83,6 +83,18 @@ func TestUpdateFollowsTheKey(t *testing.T) {
 	})
 }
 
+func TestDeleteReturnsItsRevision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, c := newFake(t)
+		f.on("Delete", send(&pb.DeleteResponse{Deleted: true, Revision: 5}), send(&pb.DeleteResponse{Revision: 6}))
+		for _, want := range []string{"[true 5]", "[false 0]"} {
+			existed, revision, err := c.Delete(t.Context(), "k")
+			check(t, err)
+			expect(t, []any{existed, revision.Number}, want)
+		}
+	})
+}
+
 func TestBadOptionsFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(t)

@@ -35,16 +35,20 @@ func (c *Client) Put(ctx context.Context, key, value string, opts ...Option) (Re
 	return Revision{response.GetRevision(), response.GetClusterId()}, err
 }
 
-// Delete deletes a key, and returns whether it existed. It takes [IfRevision] and [WithFence].
-func (c *Client) Delete(ctx context.Context, key string, opts ...Option) (bool, error) {
+// Delete deletes a key, and returns whether it existed and, if so, the revision of the deletion. It takes [IfRevision]
+// and [WithFence].
+func (c *Client) Delete(ctx context.Context, key string, opts ...Option) (bool, Revision, error) {
 	o, err := combine("Delete", conditionGroup|fenceGroup, opts)
 	if err != nil {
-		return false, err
+		return false, Revision{}, err
 	}
 	request := &pb.DeleteRequest{Key: bytesOf(key), Fence: o.fence.field()}
 	request.IfModRevision, request.ClusterId = o.conditionFields()
 	response, err := write(ctx, c, o, pb.KVClient.Delete, request, &request.WriteId)
-	return response.GetDeleted(), err
+	if !response.GetDeleted() {
+		return false, Revision{}, err
+	}
+	return true, Revision{response.Revision, response.ClusterId}, nil
 }
 
 // DeletePrefix atomically deletes the keys that start with prefix, which must not be empty, and returns their number.

@@ -82,7 +82,8 @@ func (d *driver) run(ctx context.Context, r request) (any, error) {
 		}
 		return pair.Value, err
 	case "delete":
-		return d.kv.Delete(ctx, r.Key, options...)
+		existed, _, err := d.kv.Delete(ctx, r.Key, options...)
+		return existed, err
 	case "increment":
 		return d.kv.Increment(ctx, r.Key, 1, options...)
 	case "append":

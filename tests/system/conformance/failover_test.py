@@ -116,7 +116,7 @@ def test_random_faults(cluster, new_proxy, connect, stack, seed):
 
 @pytest.mark.conformance  # There, the machine is idle, so the time is checked too.
 @every_language
-def test_a_hung_member_is_left(cluster, new_proxy, connect):
+def test_a_hung_member_is_left(cluster, new_proxy, connect, language):
     """Each kind of call has its own client, so that none benefits from what another has noticed."""
     hung, *others = cluster.members
     proxies = [new_proxy(*cluster.members) for _ in range(3)]
@@ -134,9 +134,10 @@ def test_a_hung_member_is_left(cluster, new_proxy, connect):
     holder.do("put", key="k", value="v")
     holder.do("release", name="lock")
     assert (result(read), result(count)) == (None, 2)
+    assert not STRICT or time.monotonic() - began < 8
     assert result(turn)
     watcher.await_event("watch", "k", "v")
-    assert not STRICT or time.monotonic() - began < 8
+    assert not STRICT or time.monotonic() - began < (20 if language == "cpp" else 8)  # C++ relies on keepalive pings.
 
 
 @pytest.mark.long

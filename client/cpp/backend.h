@@ -11,6 +11,9 @@
 
 namespace kv::client {
 
+// How soon a call leaves a hung member, however long its timeout is.
+inline constexpr absl::Duration kFirstAttemptTimeout = absl::Seconds(2);
+
 // Thread-safe.
 struct Backend {
   static const Backend& Of(const kvd::Client& client) { return *client.backend_; }

@@ -14,8 +14,7 @@
 namespace kv::client {
 namespace {
 
-// These two limits decide how soon a hung member is left, however long the timeout is.
-constexpr absl::Duration kFirstAttemptTimeout = absl::Seconds(2);
+// With kFirstAttemptTimeout, this decides how soon a hung member is left.
 constexpr absl::Duration kConnectTimeout = absl::Seconds(3);
 // A scan starts small because its values may be large, and a retry has to fetch the whole page.
 constexpr int64_t kFirstPageKeys = 16;
@@ -148,6 +147,7 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.key_file = options.key_file;
   rpc.wait_for_ready = true;
   rpc.reconnects = true;
+  rpc.keeps_grpc_running = false;
   // This limits the time spent connecting to all endpoints together.
   rpc.dial_timeout =
       std::min(options.timeout, kv::client::kConnectTimeout * std::ssize(rpc.endpoints));

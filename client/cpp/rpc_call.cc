@@ -211,7 +211,7 @@ class RpcClient::Attempts : public std::enable_shared_from_this<RpcClient::Attem
         in_doubt_ = in_doubt_ || is_unknown;
         return Retry(status);
       }
-      if (!is_unknown) return Reject(status);
+      if (!is_unknown) return Reject(state_->StatusFrom(status));
       state_->Leave(endpoint_index_, *channel_);
       Finish(status, WriteOutcome::kUnknown);
     });

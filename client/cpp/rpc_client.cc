@@ -57,10 +57,8 @@ bool RpcClient::IsEncryptedOrListed(const Options& options, const std::string& e
 }
 
 RpcClient::RpcClient(Options options) : state_(std::make_unique<State>()) {
-  // Keep gRPC initialized for good. Otherwise it shuts down with the last channel, and waits up to
-  // 10 s for the polling thread that it starts when a request fills the socket's buffer.
   static std::once_flag initialized;
-  std::call_once(initialized, grpc_init);
+  if (options.keeps_grpc_running) std::call_once(initialized, grpc_init);
   state_->options = std::move(options);
   state_->token = state_->options.token;
   state_->password = state_->options.password;

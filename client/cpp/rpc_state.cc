@@ -1,5 +1,7 @@
 #include "client/cpp/rpc_state.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <utility>
 
@@ -31,6 +33,8 @@ absl::Status CheckToken(const std::string& token) {
 
 std::optional<kvd::v1::WriteId> RpcClient::State::TakeSession() {
   std::lock_guard lock(mutex);
+  // Processes that shared a session would get each other's results.
+  if (const pid_t pid = getpid(); std::exchange(sessions_pid, pid) != pid) idle_sessions.clear();
   if (idle_sessions.empty()) return std::nullopt;
   // The most recently used session is the least likely to have expired.
   kvd::v1::WriteId id = std::move(idle_sessions.back());
@@ -45,8 +49,10 @@ void RpcClient::State::ReturnSession(kvd::v1::WriteId last_write) {
 }
 
 absl::Status RpcClient::State::StatusFrom(const absl::Status& status) const {
-  if (ReasonOf(status) != ErrorDetails::REASON_LEARNER || endpoints.size() == 1) return status;
-  return WithTagsOf(status, Unavailable(Message(status)));
+  if (ReasonOf(status) != ErrorDetails::REASON_LEARNER) return status;
+  if (endpoints.size() > 1) return WithTagsOf(status, Unavailable(Message(status)));
+  if (!absl::IsUnavailable(status)) return status;
+  return WithTagsOf(status, FailedPrecondition(Message(status)));
 }
 
 bool RpcClient::State::TokenIsStale(const absl::Status& status) const {

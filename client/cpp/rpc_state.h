@@ -2,6 +2,7 @@
 #pragma once
 
 #include <grpcpp/client_context.h>
+#include <sys/types.h>
 
 #include <atomic>
 #include <chrono>
@@ -37,6 +38,7 @@ struct RpcClient::State {
   std::string password;
   bool authentication_off = false;  // A server reported that authentication is disabled.
   std::vector<kvd::v1::WriteId> idle_sessions;  // Each with the sequence number of its last write.
+  pid_t sessions_pid = 0;                       // The process that has opened them.
   size_t calls = 0;                             // The number of calls in flight.
   std::condition_variable drained;
 
@@ -56,7 +58,7 @@ struct RpcClient::State {
   void ReturnSession(kvd::v1::WriteId last_write);
 
   // If there are other endpoints, turns "not supported for learner" into Unavailable,
-  // so that calls and streams fail over.
+  // so that calls and streams fail over. Otherwise makes sure that it isn't Unavailable.
   absl::Status StatusFrom(const absl::Status& status) const;
 
   bool TokenIsStale(const absl::Status& status) const;

@@ -32,14 +32,16 @@ int64_t ResultOf(const v1::IncrementResponse& response) { return response.value(
 // is what a server that doesn't support the request lacks.
 template <typename Request, typename Response>
 absl::StatusOr<int64_t> CallNative(const Backend& backend, const Method<Request, Response>& method,
-                                   const Request& request, const CallOptions& call,
+                                   const Request& request, CallOptions call,
                                    std::string_view feature) {
+  // A read gets less if there are many endpoints, but a write may have to wait for a slow disk.
+  call.attempt_timeout = kFirstAttemptTimeout;
   const absl::StatusOr<Response> response = backend.Call(method, request, call);
   if (response.ok()) return ResultOf(*response);
   const absl::Status& error = response.status();
   if (IsUnsupported(error)) {
-    return WithTagsOf(error, Unimplemented("{} is not supported by this cluster; it needs kvd 0.5 "
-                                           "or later on all members",
+    return WithTagsOf(error, Unimplemented("{} is not supported here; it needs the client port of "
+                                           "kvd 0.5 or later on all members",
                                            feature));
   }
   if (ReasonOf(error) == ErrorDetails::REASON_CREDENTIALS_MISSING) {

@@ -1,5 +1,7 @@
 // Uses the public client library against a real cluster. cpp_library_test.py runs it.
 #include <kvd/lock.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include <cstdlib>
 #include <future>
@@ -281,10 +283,26 @@ void PrintValues(const Client& client) {
   Expect(end.ok(), end.ToString(), __LINE__);
 }
 
+// A program that forks after it has destroyed its client, as a daemon does, can connect again.
+void Fork() {
+  EXPECT(Must(Must(Client::FromEnvironment()).Increment("n")) == 1);
+  const pid_t child = fork();
+  if (child == 0) {
+    alarm(100);
+    std::_Exit(Must(Must(Client::FromEnvironment()).Increment("n")) == 2 ? 0 : 1);
+  }
+  int status = -1;
+  EXPECT(waitpid(child, &status, 0) == child && status == 0);
+}
+
 }  // namespace
 }  // namespace kvd
 
 int main(int argc, char** argv) {
+  if (std::string(argv[argc - 1]) == "fork") {
+    kvd::Fork();
+    return 0;
+  }
   const std::map<std::string, void (*)(const kvd::Client&)> scenarios = {
       {"kvd", kvd::KvdApi},        {"etcd", kvd::EtcdApi},  {"upgrade", kvd::Upgrade},
       {"failover", kvd::Failover}, {"outage", kvd::Outage}, {"shared", kvd::Shared},

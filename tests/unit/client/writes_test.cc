@@ -236,5 +236,11 @@ TEST_CASE("a write leaves a hung connection, even if there is only one endpoint"
   CHECK(server.requests() == Requests{"open", "a/1", "a/1"});
 }
 
+TEST_CASE("a write to a learner fails at once if there is no other endpoint") {
+  const Reply learner = Rejection(grpc::UNAVAILABLE, ErrorDetails::REASON_LEARNER);
+  SessionServer server({Success(), learner});
+  CHECK(absl::IsFailedPrecondition(server.Connect().Put("k", "v").status()));
+}
+
 }  // namespace
 }  // namespace kv::client

@@ -129,7 +129,9 @@ def test_a_client_leaves_a_pod_that_is_cut_off(registry, chaos_driver, options, 
         found = release.shell(f"kubectl -n kvd exec {other} -- kvctl get /greeter/greeting -w json", check=False)
         return found.returncode == 0 and json.loads(found.stdout)["kvs"][0]["mod_revision"]
 
-    before = await_condition("a leader", stored)
+    await_condition("a leader", lambda: stored() > 0)
+    before = stored()
+    assert before
     await_condition("a put at another member", lambda: stored() > before, timeout=90)
     report(f"puts succeeded again after {time.monotonic() - began:.0f} s")
 

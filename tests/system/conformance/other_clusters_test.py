@@ -58,12 +58,12 @@ def test_a_cluster_of_0_4_0_serves_reads_and_then_is_upgraded(new_cluster, conne
     cluster.program = KVD
     for member in cluster.members:
         assert (client.do("get", key="missing"), client.do("scan", prefix="k")) == (None, {"k": "old"})
-        with fails_with("Unsupported", "upgrade"):
+        with fails_with("Unsupported", "all members"):
             client.do("increment", key="n")
         if language == "cpp":  # It also works with etcd, so it falls back to single attempts.
             client.do("put", key="plain", value="v")
         else:
-            with fails_with("Unsupported", "upgrade"):
+            with fails_with("Unsupported", "all members"):
                 client.do("put", key="plain", value="v")
             assert client.do("get", key="plain") is None
         assert member.stop() == 0

@@ -72,7 +72,7 @@ def test_tabs_search_and_reference_need_no_other_host(folder, stack):
         await_condition(f"{text!r} in {selector}", lambda: text in browser.execute_script(script, selector))
 
     browser.get(f"{site}/docs/develop/recipes.html")
-    await_text("article", "#include <kvd/")
+    await_text("article", "import kvd")
     browser.find_element("xpath", "//label[.='Go']").click()
     await_text("article", "package main")
 

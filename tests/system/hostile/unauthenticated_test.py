@@ -208,7 +208,7 @@ def test_the_status_reports_a_client_that_waits_for_memory(small_member, stack):
     def hold(attacker):
         attacker.send_http2(lambda each: b"".join(each.request("/etcdserverpb.KV/Range", request) for _ in range(15)))
 
-    attacker.repeat(hold, 20)
+    attacker.repeat(hold, 40)
     await_condition("the report", lambda: "delayed" in member.cluster.status().stderr)
     assert "client memory" in member.cluster.status().stderr
 

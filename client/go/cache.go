@@ -33,7 +33,7 @@ type Cache struct {
 }
 
 // Cache loads the keys that start with prefix, and keeps them current until the cache or the client is closed. After
-// a compaction or a restore it reloads them by itself. ctx only limits the first load.
+// a compaction or a restore it reloads them automatically. ctx only limits the first load.
 func (c *Client) Cache(ctx context.Context, prefix string) (*Cache, error) {
 	cache := &Cache{client: c, prefix: prefix, advanced: make(chan struct{})}
 	if err := cache.load(ctx); err != nil {

@@ -28,7 +28,7 @@ type policy struct {
 	onFailure func(*failure)
 }
 
-// retry sends a request until it succeeds, fails for good, or ctx ends.
+// retry sends a request until it succeeds, fails permanently, or ctx ends.
 func (c *Client) retry(ctx context.Context, p policy, send sender) error {
 	var (
 		pause                 backoff

@@ -17,7 +17,7 @@ type Event struct {
 	Deleted bool
 }
 
-// A Watch delivers changes in order and exactly once, and resumes by itself on another member.
+// A Watch delivers changes in order and exactly once, and resumes automatically on another member.
 type Watch struct {
 	ctx     context.Context // Its cause is why the watch ended.
 	end     context.CancelCauseFunc

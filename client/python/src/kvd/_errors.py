@@ -2,7 +2,7 @@
 
 
 class Error(Exception):
-    """The base of all errors. Unless it is OutcomeUnknown, the call changed nothing and never will."""
+    """The base of all errors. Unless it is OutcomeUnknown or comes from release(), the call changed nothing."""
 
     reason = ""
     """The member's reason, such as "REASON_QUOTA_EXCEEDED" (see ErrorDetails in kv.proto). Empty if it gave none."""

@@ -65,7 +65,7 @@ class Lease:
 
     @property
     def held(self) -> bool:
-        """False for good once it is released, revoked or may have expired. A forked child never holds it."""
+        """Permanently False once it is released, revoked or may have expired. A forked child never holds it."""
         is_held = self._time_left() > 0
         self._is_loss_reported |= not is_held
         return is_held

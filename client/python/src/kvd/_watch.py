@@ -1,4 +1,4 @@
-"""Watches, which resume by themselves."""
+"""Watches, which resume automatically."""
 
 import threading
 import weakref

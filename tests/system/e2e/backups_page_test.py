@@ -178,7 +178,8 @@ def test_a_key_is_added_and_changed(site):
     site.member.await_log("base uploaded", times=3)
     revision = write(site.cluster, "put", "k", "new")
     site.restart(*flags(site.url, key), "--backup-retention=1s")
-    await_condition("the older states to expire", lambda: chains(site.url)[0]["from_revision"] == revision)
+    # A listing is empty if the bases that it has picked expire while it reads them.
+    await_condition("the older states to expire", lambda: [c["from_revision"] for c in chains(site.url)] == [revision])
     site.member.stop()
     assert exported(site.url, f"--key-file={new}") == {"k": b"new"}
 

@@ -25,6 +25,13 @@ class LoopHandle {
     MutexLock lock(mutex_);
     if (loop_ != nullptr) loop_->Post(std::move(task));
   }
+  // Like Post, but if the loop is an idle sequence, runs the task on this thread before returning.
+  // That saves a wake-up, but the task must be as quick as the calling thread requires.
+  void Dispatch(Loop::Task task) {
+    Loop::Task reserved;
+    With([&](Loop& loop) { reserved = loop.PostOrReserve(std::move(task)); });
+    if (reserved) std::move(reserved)();
+  }
   // Calls `use(loop)` synchronously, or returns false if the handle is closed. Close blocks until
   // `use` returns, so `use` can safely access the loop's owner.
   template <typename Use>

@@ -9,6 +9,7 @@
 #include <functional>
 #include <memory>
 #include <string_view>
+#include <utility>
 
 #include "absl/base/thread_annotations.h"
 #include "absl/functional/any_invocable.h"
@@ -39,6 +40,12 @@ class Executor {
 class ABSL_LOCKABLE Loop : public Executor {
  public:
   virtual void AssertCurrent() const ABSL_ASSERT_EXCLUSIVE_LOCK() = 0;
+  // The first half of LoopHandle::Dispatch. Either posts `task` and returns null, or reserves the
+  // idle loop and returns a task that runs it. The caller must then run that at once.
+  [[nodiscard]] virtual Task PostOrReserve(Task task) {
+    Post(std::move(task));
+    return nullptr;
+  }
 };
 
 struct LoopOptions {

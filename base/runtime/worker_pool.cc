@@ -55,6 +55,17 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
     pool_->Run([this] { Drain(); });
   }
 
+  Task PostOrReserve(Task task) override {
+    if (!ReserveIfIdle()) return Loop::PostOrReserve(std::move(task));
+    return [this, task = std::move(task)]() mutable {
+      const Loop* const outer = std::exchange(current_queue, this);
+      std::exchange(task, nullptr)();
+      current_queue = outer;
+      // Leave the tasks that were posted meanwhile to the pool, because they may be slow.
+      if (!LeaveIfEmpty()) pool_->Run([this] { Drain(); });
+    };
+  }
+
   // Keeps the task in delayed_ instead of in the timer, so that Stop can destroy it.
   void PostAfter(absl::Duration delay, Task task) override {
     MutexLock lock(mutex_);
@@ -75,6 +86,23 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
     return std::move(delayed_.extract(id).mapped());
   }
 
+  bool ReserveIfIdle() {
+    MutexLock lock(mutex_);
+    if (closed_ || threads_ > 0) return false;
+    ++threads_;
+    return true;
+  }
+
+  bool LeaveIfEmpty() {
+    MutexLock lock(mutex_);
+    return LeaveIfEmptyLocked();
+  }
+  bool LeaveIfEmptyLocked() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mutex_) {
+    if (!tasks_.empty()) return false;
+    if (--threads_ == 0) drained_.notify_all();
+    return true;
+  }
+
   void Drain() {
     current_queue = this;
     while (Task task = TakeOrLeave()) std::move(task)();
@@ -85,10 +113,7 @@ class ABSL_LOCKABLE WorkerPool::Queue final : public Loop {
   // the queue, because another thread may destroy it.
   Task TakeOrLeave() {
     MutexLock lock(mutex_);
-    if (tasks_.empty()) {
-      if (--threads_ == 0) drained_.notify_all();
-      return nullptr;
-    }
+    if (LeaveIfEmptyLocked()) return nullptr;
     Task task = std::move(tasks_.front());
     tasks_.pop_front();
     return task;

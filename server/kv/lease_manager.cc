@@ -45,6 +45,14 @@ constexpr size_t kLeasesOfAllRequests = 32'768;
 constexpr size_t kLeasesPerRecheck = 256;  // Bounds how long DropUnauthorized holds the loop.
 constexpr int64_t kNoSuchLease = -1;       // Marks a missing lease in LeaseCallAnswer.more_seconds.
 
+// Runs a step of a request for this many leases. A small one borrows the calling thread, because
+// waking another would cost more than the step.
+void RunLeaseStep(LoopHandle& loop, size_t leases, Loop::Task step) {
+  constexpr size_t kDispatchedLeasesMax = 16;
+  if (leases <= kDispatchedLeasesMax) return loop.Dispatch(std::move(step));
+  loop.Post(std::move(step));
+}
+
 std::string ExpiryCommand(uint64_t term, const std::vector<Lease>& leases) {
   kvd::internal::LeaseExpiry expiry;
   expiry.set_term(term);
@@ -412,7 +420,8 @@ void LeaseManager::Begin(Query query, absl::Duration timeout, Done done) {
   Request request{
       std::move(query), Now() + timeout,
       Completion<LeaseResult>(std::move(counted_done), {.error = ReplicaError::kStopped})};
-  handle_->Post([this, request = std::move(request)]() mutable {
+  const size_t leases = request.ids.size();
+  RunLeaseStep(*handle_, leases, [this, request = std::move(request)]() mutable {
     loop_->AssertCurrent();
     Handle(std::move(request));
   });
@@ -427,25 +436,41 @@ void LeaseManager::Handle(Request request) {
   if (!is_leader) return Forward(std::move(request));
   // Confirm the leadership first. A deposed leader may not know it, and a renewal by it would be
   // worthless: the new leader may already have expired the lease.
-  replica_.ConfirmLeadership(
-      time_left, OnLoop(handle_, [this, term = replica_.term(),
-                                  request = std::move(request)](ReadResult result) mutable {
-        loop_->AssertCurrent();
-        OnConfirmed(std::move(request), result, term);
-      }));
+  replica_.ConfirmLeadership(time_left, [this, handle = handle_, term = replica_.term(),
+                                         request = std::move(request)](ReadResult result) mutable {
+    const size_t leases = request.ids.size();
+    RunLeaseStep(*handle, leases, [this, term, result, request = std::move(request)]() mutable {
+      loop_->AssertCurrent();
+      CheckPermissionsAgain(std::move(request), result, term);
+    });
+  });
+}
+
+// The member that received the request has already checked permissions, but its copy of the users
+// and roles may have been stale, or a partition may have delayed the request. So check again if
+// they have changed since. That reads the disk, so it must not run on the raft loop's thread.
+void LeaseManager::CheckPermissionsAgain(Request request, ReadResult result, uint64_t term) {
+  const std::optional<LeaseClient>& client = request.client;
+  if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) {
+    return OnConfirmed(std::move(request), result, term);
+  }
+  loop_->Post([this, result, term, request = std::move(request)]() mutable {
+    loop_->AssertCurrent();
+    DropUnauthorized(request);
+    OnConfirmed(std::move(request), result, term);
+  });
 }
 
 void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term) {
   if (result.error != ReplicaError::kNone) {
     return request.completion.Answer({.error = result.error});
   }
+  if (request.ids.empty()) return request.completion.Answer({.error = ReplicaError::kNotAccepted});
   if (!LeadsIn(term)) return RetryLater(std::move(request));
   if (!established_ || term_ != term) {
     OnLeadership();
     return RetryLater(std::move(request));
   }
-  DropUnauthorized(request);
-  if (request.ids.empty()) return request.completion.Answer({.error = ReplicaError::kNotAccepted});
   const std::vector<bool> alive = PredictLiveness(request.ids);
   if (alive.empty()) return RetryLater(std::move(request));
   if (request.kind == RequestKind::kRenew) return AnswerRenewal(std::move(request), alive);
@@ -458,14 +483,9 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
   request.completion.Answer(std::move(answer));
 }
 
-// Truncates the request at the first lease that the client may no longer renew. The member that
-// received the request has already checked permissions, but its copy of the users and roles may
-// have been stale, or a partition may have delayed the request. Reads the disk only if the users or
-// roles have changed since that check.
+// Truncates the request at the first lease that the client may no longer renew.
 void LeaseManager::DropUnauthorized(Request& request) const {
-  const std::optional<LeaseClient>& client = request.client;
-  if (!client || client->users_revision >= RevisionEnforcedBy(*store_.users())) return;
-  const Permissions permissions = store_.PermissionsWithLeases(client->principal);
+  const Permissions permissions = store_.PermissionsWithLeases(request.client->principal);
   if (permissions.unlimited()) return;
   std::vector<int64_t>& ids = request.ids;
   ids.resize(permissions.CheckUser().ok() ? std::min(ids.size(), kLeasesPerRecheck) : 0);
@@ -554,12 +574,16 @@ void LeaseManager::Forward(Request request) {
     call.set_users_revision(request.client->users_revision);
   }
   const absl::Duration timeout = request.deadline - Now();
-  replica_.AskLeader(kLeaseCall, call.SerializeAsString(), timeout,
-                     OnLoop(handle_, [this, request = std::move(request)](
-                                         absl::StatusOr<std::string> answer) mutable {
-                       loop_->AssertCurrent();
-                       OnForwarded(std::move(request), std::move(answer));
-                     }));
+  auto on_answer = [this, handle = handle_,
+                    request = std::move(request)](absl::StatusOr<std::string> answer) mutable {
+    const size_t leases = request.ids.size();
+    RunLeaseStep(*handle, leases,
+                 [this, request = std::move(request), answer = std::move(answer)]() mutable {
+                   loop_->AssertCurrent();
+                   OnForwarded(std::move(request), std::move(answer));
+                 });
+  };
+  replica_.AskLeader(kLeaseCall, call.SerializeAsString(), timeout, std::move(on_answer));
 }
 
 // Passes on the leader's answer, or retries if no leader answered. Retrying is safe because lease

@@ -7,7 +7,8 @@
 // nor renewing waits for the apply loop (unapplied_leases.h).
 //
 // Public functions are thread-safe and never block. Every `done` callback is called exactly once,
-// with the error kStopped if the manager has been closed.
+// on any thread and possibly before the function returns. It gets the error kStopped if the manager
+// has been closed.
 #pragma once
 
 #include <atomic>
@@ -126,6 +127,7 @@ class LeaseManager {
   void RetryLater(Request request) KV_LEASE_LOOP;
   void Forward(Request request) KV_LEASE_LOOP;
   void OnForwarded(Request request, absl::StatusOr<std::string> answer) KV_LEASE_LOOP;
+  void CheckPermissionsAgain(Request request, ReadResult result, uint64_t term) KV_LEASE_LOOP;
   void OnConfirmed(Request request, ReadResult result, uint64_t term) KV_LEASE_LOOP;
   void DropUnauthorized(Request& request) const;
   std::vector<bool> PredictLiveness(const std::vector<int64_t>& ids) KV_LEASE_LOOP;

@@ -48,9 +48,7 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
         written_(std::move(empty)) {}
 
   IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
-    uint64_t bytes = 0;
-    // Check whether another process has truncated the file, because this write could hide that.
-    const bool is_truncated = ledger_.env_->GetFileSize(path_, &bytes).ok() && bytes < synced_;
+    const bool is_truncated = IsTruncated(options, debug);  // This write could hide that.
     IOStatus status = target()->Append(data, options, debug);
     if (!status.ok()) return status;
     const std::string_view added = data.ToStringView();
@@ -74,6 +72,20 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
   }
 
  private:
+  // Whether another process has truncated the file. Reading its last synced byte is much cheaper
+  // than asking for its size, which needs a path lookup.
+  bool IsTruncated(const IOOptions& options, IODebugContext* debug) {
+    const uint64_t synced = synced_;
+    if (synced == 0) return false;
+    if (reader_ == nullptr &&
+        !ledger_.target()->NewRandomAccessFile(path_, {}, &reader_, debug).ok()) {
+      return false;
+    }
+    char last = 0;
+    Slice read;
+    return reader_->Read(synced - 1, 1, options, &read, &last, debug).ok() && read.empty();
+  }
+
   // Runs `sync` and records the size and checksum that the file had beforehand, because the sync
   // may not cover concurrent appends.
   IOStatus RecordAfter(absl::FunctionRef<IOStatus()> sync) {
@@ -94,6 +106,7 @@ class FileLedger::Writer final : public rocksdb::FSWritableFileOwnerWrapper {
   const std::string path_;
   LiveFile written_;  // This field changes only under the ledger's mutex.
   std::atomic<uint64_t> synced_ = 0;
+  std::unique_ptr<rocksdb::FSRandomAccessFile> reader_;
 };
 
 std::string& FileLedger::LastRead() {

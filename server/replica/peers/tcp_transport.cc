@@ -7,6 +7,7 @@
 #include <spdlog/spdlog.h>
 #include <sys/socket.h>
 
+#include <atomic>
 #include <cerrno>
 #include <cstring>
 #include <map>
@@ -51,7 +52,13 @@ class TcpPipe final : public Pipe {
   bool Watch(const std::shared_ptr<LoopHandle>& loop, std::function<void()> on_event) override {
     return loop->With([&](Loop& open) {
       watch_.reset();
-      watch_ = AsEventLoop(open).Watch(socket_.fd(), std::move(on_event));
+      watch_ = AsEventLoop(open).Watch(socket_.fd(), EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET,
+                                       [this, on_event = std::move(on_event)](uint32_t events) {
+                                         if ((events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0)
+                                           closing_ = true;
+                                         drained_ = false;
+                                         on_event();
+                                       });
     });
   }
   void Unwatch() override { watch_.reset(); }
@@ -61,7 +68,9 @@ class TcpPipe final : public Pipe {
     // several reads.
     for (int reads = 0; unread_.empty(); ++reads) {
       if (ended_ || reads == kEmptyReadsMax) return std::nullopt;
+      if (drained_ && !closing_) return 0;
       const api::Socket::Input input = socket_.Read({to, room}, unread_);
+      if (input.received < room) drained_ = true;
       ended_ = input.ended;
       if (!ended_ && (input.received == 0 || socket_.tls() == nullptr)) return input.received;
     }
@@ -109,9 +118,13 @@ class TcpPipe final : public Pipe {
   const tls::Credentials* const credentials_;  // May be null.
   std::string unread_;                         // Decrypted input that Read has not returned yet.
   bool ended_ = false;                         // The socket has no more input after `unread_`.
-  size_t write_size_ = 0;                      // The size of the write in progress.
-  bool warned_ = false;                        // The expiry of the certificate was logged.
-  std::shared_ptr<void> watch_;                // It must be destroyed before the socket.
+  // A short read empties the socket, and more input causes another event, so reading again would
+  // waste a system call. Only the end of the input may have been part of the same event.
+  std::atomic<bool> drained_ = false;
+  std::atomic<bool> closing_ = false;
+  size_t write_size_ = 0;        // The size of the write in progress.
+  bool warned_ = false;          // The expiry of the certificate was logged.
+  std::shared_ptr<void> watch_;  // It must be destroyed before the socket.
 };
 
 // Opens one TCP connection: resolves the host and tries its addresses in turn, each with an equal

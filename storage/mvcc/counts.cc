@@ -43,7 +43,7 @@ void KeyCounts::MergeAround(Buckets::iterator bucket) {
     bucket->second += next->second;
     dirty_.insert(next->first);
     oversized_.erase(next->first);
-    buckets_.erase(next);
+    bucket = std::prev(buckets_.erase(next));
   }
   if (bucket == buckets_.begin()) return;
   const auto previous = std::prev(bucket);
@@ -71,11 +71,16 @@ KeyCounts::Sum KeyCounts::SumOf(const KeyRange& range) const {
   Sum sum;
   if (range.empty()) return sum;
   if (range.first.empty() && range.unbounded()) return {.whole = keys_, .ends = {}};
-  for (auto bucket = std::prev(buckets_.upper_bound(range.first)); bucket != buckets_.end();
-       ++bucket) {
+  const auto stop = range.unbounded() ? buckets_.end() : buckets_.lower_bound(range.end);
+  const auto start = std::prev(buckets_.upper_bound(range.first));
+  const auto last = std::prev(stop);
+  for (auto bucket = start; bucket != stop; ++bucket) {
+    if (bucket != start && bucket != last) {
+      sum.whole += bucket->second;
+      continue;
+    }
     const auto next = std::next(bucket);
     const bool is_last = next == buckets_.end();
-    if (!range.unbounded() && bucket->first >= range.end) break;
     const bool begins_inside = bucket->first >= range.first;
     const bool ends_inside = range.unbounded() || (!is_last && next->first <= range.end);
     if (begins_inside && ends_inside) {
@@ -166,7 +171,6 @@ bool KeyCounts::Load(std::string_view row_key, std::string_view row_value) {
   buckets_.insert_or_assign(buckets_.end(), first, static_cast<int64_t>(keys));
   keys_ += static_cast<int64_t>(keys);
   dirty_.erase(first);
-  if (static_cast<int64_t>(keys) > kBucketKeysMax) oversized_.insert(first);
   return true;
 }
 

@@ -2,18 +2,18 @@
 // keys, and each bucket stores its key count. To count a range exactly, add up the buckets that it
 // covers fully, and scan the partly covered bucket at either end with CountPart.
 //
-// Not thread-safe. Uses one small map node per few hundred keys.
+// Not thread-safe. Uses one small map entry for every 100 to 250 keys.
 #pragma once
 
 #include <cstdint>
 #include <deque>
-#include <map>
 #include <optional>
 #include <set>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "absl/container/btree_map.h"
 #include "base/mutex.h"
 #include "storage/db/database.h"
 #include "storage/mvcc/keys.h"
@@ -25,7 +25,7 @@ inline constexpr std::string_view kLongKeysRow = "long-keys";
 
 class KeyCounts {
  public:
-  static constexpr int64_t kBucketKeysMax = 512;
+  static constexpr int64_t kBucketKeysMax = 256;
 
   // Starts with one empty bucket that covers all keys.
   KeyCounts();
@@ -72,13 +72,14 @@ class KeyCounts {
   void Persist(WriteSet& writes);
   size_t dirty() const { return dirty_.size(); }
   // Loads a row of the bucket table. Call it in row order. Returns false if the row is malformed.
+  // A bucket that is too large is split only after its next change, so that startup stays quick.
   bool Load(std::string_view row_key, std::string_view row_value);
   // To rebuild the counts, Forget every row of the old table, then Append all keys in order.
   void Forget(std::string_view row_key);
   void Append(std::string_view key);
 
  private:
-  using Buckets = std::map<std::string, int64_t, std::less<>>;
+  using Buckets = absl::btree_map<std::string, int64_t, std::less<>>;
   Buckets::iterator BucketOf(std::string_view key);
   void MergeAround(Buckets::iterator bucket);
 

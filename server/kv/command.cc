@@ -6,12 +6,17 @@
 #include <utility>
 
 #include "base/bytes.h"
-#include "base/check.h"
+#include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
+#include "proto/internal/wire_writer.h"
 
 namespace kv {
 namespace {
+
+constexpr size_t kTimeBytes = 7;  // The size of the timestamp that the leader appends.
+// Room for the fields that most commands have besides their body, if the user's name is short.
+constexpr size_t kUsualFieldsBytes = 24 + kTimeBytes;
 
 // Calls `on_integer` or `on_bytes` with the number and value of each field in a protobuf message.
 // Fields may repeat and may come in any order. Returns false if the message is malformed or
@@ -45,12 +50,16 @@ bool VisitFields(std::string_view message, auto on_integer, auto on_bytes) {
 
 }  // namespace
 
-std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version) {
-  kvd::internal::Command command;
-  command.set_kind(kind);
-  command.set_min_version(min_version);
-  command.set_body(std::move(body));
-  return command.SerializeAsString();
+std::string EncodeCommand(kvd::internal::Kind kind, std::string_view body, uint32_t min_version) {
+  using kvd::internal::Command;
+  std::string command;
+  command.reserve(body.size() + kUsualFieldsBytes);
+  wire::Append(command, [&](auto& out) {
+    wire::WriteInteger(out, Command::kKindFieldNumber, static_cast<int>(kind));
+    wire::WriteInteger(out, Command::kMinVersionFieldNumber, min_version);
+    wire::WriteBytes(out, Command::kBodyFieldNumber, body);
+  });
+  return command;
 }
 
 // The body encodes ClusterVersion{version: 1}. That is a no-op, because every cluster is already at
@@ -61,17 +70,22 @@ const std::string& LandmarkCommand() {
   return *command;
 }
 
-std::string WithPrincipal(std::string_view command, const Principal& principal) {
-  kvd::internal::Command suffix;
-  suffix.set_user(principal.user);
-  suffix.set_auth_revision(principal.revision);
-  std::string joined;
-  // Reserve the exact size, with room for the timestamp that the leader appends. Spare capacity
-  // would waste memory while the log holds the string.
-  constexpr size_t kTimeBytes = 7;
-  joined.reserve(command.size() + suffix.ByteSizeLong() + kTimeBytes);
-  KV_CHECK(suffix.AppendToString(&joined.append(command)));
-  return joined;
+std::string WithPrincipal(std::string command, const Principal& principal) {
+  using kvd::internal::Command;
+  const auto write_fields = [&principal](auto& out) {
+    wire::WriteLength(out, Command::kUserFieldNumber, principal.user.size());  // Even if empty.
+    out.Raw(principal.user);
+    wire::WriteInteger(out, Command::kAuthRevisionFieldNumber, principal.revision);
+  };
+  const size_t bytes = command.size() + wire::SizeOf(write_fields) + kTimeBytes;
+  if (bytes > command.capacity()) {
+    // Growing the string would double its capacity, and the log would keep that memory.
+    std::string exact;
+    exact.reserve(bytes);
+    command = std::move(exact.append(command));
+  }
+  wire::Append(command, write_fields);
+  return command;
 }
 
 std::string EncodeCommandTime(int64_t unix_millis) {
@@ -158,6 +172,20 @@ std::optional<PutView> ReadPut(std::string_view bytes) {
   };
   if (!VisitFields(bytes, on_integer, on_bytes)) return std::nullopt;
   return put;
+}
+
+absl::StatusOr<const PutView*> PutBodyOf(const CommandView& command) {
+  if (!command.put) command.put = ReadPut(command.body);
+  if (!command.put) return MalformedCommandError("PutRequest");
+  return &*command.put;
+}
+
+absl::StatusOr<etcdserverpb::TxnRequest*> TxnBodyOf(const CommandView& command) {
+  if (command.txn == nullptr) {
+    ASSIGN_OR_RETURN(auto txn, BodyOf<etcdserverpb::TxnRequest>(command));
+    command.txn = std::make_shared<etcdserverpb::TxnRequest>(std::move(txn));
+  }
+  return command.txn.get();
 }
 
 }  // namespace kv

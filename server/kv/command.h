@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -11,6 +12,9 @@
 #include "base/principal.h"
 #include "server/kv/errors.h"
 
+namespace etcdserverpb {
+class TxnRequest;
+}
 namespace kvd::internal {
 enum Kind : int;
 }
@@ -21,14 +25,15 @@ namespace kv {
 inline constexpr uint32_t kSessionVersion = 5;
 
 // `min_version` is the lowest cluster version that supports the command (cluster_version.h).
-std::string EncodeCommand(kvd::internal::Kind kind, std::string body, uint32_t min_version = 1);
+std::string EncodeCommand(kvd::internal::Kind kind, std::string_view body,
+                          uint32_t min_version = 1);
 
 // Returns a no-op command whose log entry always becomes a landmark: a point at which two copies of
 // the log can be compared to detect a fork (storage/mvcc/lineage.h).
 const std::string& LandmarkCommand();
 
 // Attaches the client's identity to a command, so that the state machine checks its permissions.
-std::string WithPrincipal(std::string_view command, const Principal& principal);
+std::string WithPrincipal(std::string command, const Principal& principal);
 
 // Each of these returns a suffix that sets one Command field when appended to an encoded command.
 std::string EncodeCommandTime(int64_t unix_millis);
@@ -44,6 +49,16 @@ struct WriteIdentity {
   uint64_t nonce = 0;
   uint64_t sequence = 0;
   uint32_t checksum = 0;
+};
+
+// A decoded etcdserverpb.PutRequest. Puts are so common that they have their own fast decoder.
+struct PutView {
+  std::string_view key;
+  std::string_view value;
+  int64_t lease = 0;
+  bool prev_kv = false;
+  bool ignore_value = false;
+  bool ignore_lease = false;
 };
 
 // A decoded Command; command.proto documents the fields. The string views point into the log entry.
@@ -64,6 +79,10 @@ struct CommandView {
   WriteIdentity identity = {};
   bool increment = false;
   std::string_view ttls = {};
+
+  // The decoded body, once PutBodyOf or TxnBodyOf has been called. Several steps need it.
+  mutable std::optional<PutView> put = {};
+  mutable std::shared_ptr<etcdserverpb::TxnRequest> txn = {};
 };
 // Returns nullopt if `bytes` is not a valid Command.
 std::optional<CommandView> ReadCommand(std::string_view bytes);
@@ -76,15 +95,11 @@ absl::StatusOr<Body> BodyOf(const CommandView& command) {
   return MalformedCommandError(Body::descriptor()->name());
 }
 
-// A decoded etcdserverpb.PutRequest. Puts are so common that they have their own fast decoder.
-struct PutView {
-  std::string_view key;
-  std::string_view value;
-  int64_t lease = 0;
-  bool prev_kv = false;
-  bool ignore_value = false;
-  bool ignore_lease = false;
-};
 std::optional<PutView> ReadPut(std::string_view bytes);
+
+// These return the body of a PUT or a TXN, and decode it only the first time. The result is not
+// null, and lives as long as `command`.
+absl::StatusOr<const PutView*> PutBodyOf(const CommandView& command);
+absl::StatusOr<etcdserverpb::TxnRequest*> TxnBodyOf(const CommandView& command);
 
 }  // namespace kv

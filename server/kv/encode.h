@@ -1,7 +1,4 @@
-// Appends key-values and events to an encoded protobuf message.
-//
-// The output is identical to that of the generated protobuf classes, but avoids their two copies of
-// each value, which would dominate the cost of a large range read or a watch.
+// Appends key-values and events to an encoded protobuf message (proto/internal/wire_writer.h).
 #pragma once
 
 #include <string>

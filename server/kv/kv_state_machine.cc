@@ -27,9 +27,6 @@
 namespace kv {
 namespace {
 
-// The number of commands whose records are prefetched together. It is small enough for the records
-// to fit in the CPU cache.
-constexpr size_t kPrefetchedCommands = 64;
 // A large transaction (see NeedsNewBatch) may join a batch whose cost is at most this, because such
 // a batch has too few changes to slow it down.
 constexpr uint64_t kSmallBatchCost = uint64_t{64} << 10;
@@ -100,8 +97,8 @@ absl::Status CheckNoStateExists(const KvStateMachineOptions& options) {
 
 // Returns an error if the command is malformed or needs a version above `cluster_version`. The
 // cluster version comes from the log, so all members reject the same commands.
-absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t cluster_version) {
-  if (!command) {
+absl::Status CheckFormat(const CommandView* command, uint32_t cluster_version) {
+  if (command == nullptr) {
     return InvalidArgument("malformed command: it cannot be decoded; nothing was changed");
   }
   if (command->min_version > cluster_version) {
@@ -114,22 +111,24 @@ absl::Status CheckFormat(const std::optional<CommandView>& command, uint32_t clu
   return absl::OkStatus();
 }
 
-// Whether the entry is a transaction that may have many ranges. Each range has to scan the keys
+// Whether the command is a transaction that may have many ranges. Each range has to scan the keys
 // that the batch has changed so far, so such a transaction should start a new batch.
-bool NeedsNewBatch(const Entry& entry) {
+bool NeedsNewBatch(const CommandView& command) {
   constexpr size_t kFieldsMax = 128;
-  if (entry.kind != EntryKind::kCommand) return false;
-  const std::optional<CommandView> command = ReadCommand(entry.data);
-  return command && command->kind == kvd::internal::TXN &&
-         HasMoreFields(command->body, *etcdserverpb::TxnRequest::descriptor(), kFieldsMax);
+  return command.kind == kvd::internal::TXN &&
+         HasMoreFields(command.body, *etcdserverpb::TxnRequest::descriptor(), kFieldsMax);
 }
 
 // Returns the entries at the start of `run` whose keys are worth reading ahead. Parsing a large
 // transaction is expensive, so that waits until it is the first entry.
 std::span<const Committed> EntriesToReadAhead(std::span<const Committed> run) {
   constexpr size_t kEntriesMax = 1024;
+  const auto is_large = [](const Entry& entry) {
+    return entry.kind == EntryKind::kCommand &&
+           NeedsNewBatch(ReadCommand(entry.data).value_or(CommandView()));
+  };
   size_t count = std::min<size_t>(run.size(), 1);
-  while (count < std::min(run.size(), kEntriesMax) && !NeedsNewBatch(*run[count].entry)) ++count;
+  while (count < std::min(run.size(), kEntriesMax) && !is_large(*run[count].entry)) ++count;
   return run.first(count);
 }
 
@@ -161,12 +160,6 @@ void CheckFollows(const Entry& entry, Position applied) {
                        applied.index, applied.term));
 }
 
-// Prefetches the keys of a group of commands when `next` is the first of that group.
-void PrefetchNextCommands(Batch& batch, std::span<const Committed> run, size_t next) {
-  if (next % kPrefetchedCommands != 0 || next + 1 >= run.size()) return;
-  PrefetchCachedKeys(batch, run.subspan(next, std::min(kPrefetchedCommands, run.size() - next)));
-}
-
 Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
   ASSIGN_OR_RETURN(const auto& request, BodyOf<etcdserverpb::CompactionRequest>(command));
   if (request.revision() <= batch.compacted()) return CompactedError();
@@ -177,7 +170,8 @@ Reply ExecuteCompaction(Batch& batch, const CommandView& command) {
 
 Reply ExecuteTxn(Batch& batch, const CommandView& command, const Committed& committed,
                  uint32_t cluster_version, std::vector<LeaseChange>& lease_changes) {
-  ASSIGN_OR_RETURN(auto request, BodyOf<etcdserverpb::TxnRequest>(command));
+  ASSIGN_OR_RETURN(etcdserverpb::TxnRequest* const txn, TxnBodyOf(command));
+  etcdserverpb::TxnRequest& request = *txn;
   const Index index = committed.entry->index;
   if (HasTtlPuts(command)) {
     RETURN_IF_ERROR(ResolveTtls(batch, index, cluster_version, request, lease_changes));
@@ -203,8 +197,7 @@ Reply ExecuteOnStore(Batch& batch, const CommandView& command, const Committed& 
   const bool wants_reply = committed.wants_reply;
   switch (command.kind) {
     case kvd::internal::PUT: {
-      const std::optional<PutView> put = ReadPut(command.body);
-      if (!put) return MalformedCommandError("PutRequest");
+      ASSIGN_OR_RETURN(const PutView* put, PutBodyOf(command));
       return DoPut(batch, *put, wants_reply);
     }
     case kvd::internal::DELETE_RANGE: {
@@ -388,16 +381,17 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   };
   ReadAhead ahead(*map, KeysStillToApply(run, replies));
   Batch batch(*map, &ahead);
+  UpcomingCommands commands(*map, run);
   // Limit the batch by cost, not by the number or size of commands, because a short command can
   // rewrite a large value.
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
-    PrefetchNextCommands(batch, run, i);
+    const CommandView* const command = commands.Next();
     const Committed& committed = run[i];
     const Entry& entry = *committed.entry;
-    if (batch.cost() > kSmallBatchCost && NeedsNewBatch(entry)) break;
+    if (batch.cost() > kSmallBatchCost && command != nullptr && NeedsNewBatch(*command)) break;
     CheckFollows(entry, applied);
     store_.applying_.store(entry.index, std::memory_order_relaxed);
-    Reply reply = ApplyEntry(batch, committed, lease_changes);
+    Reply reply = ApplyEntry(batch, committed, command, lease_changes);
     if (!batch.status().ok()) {
       // Entry i failed. Discard the batch and reapply entries [0, i), which did succeed.
       RollBackPending(users_before, tokens_before);
@@ -439,11 +433,11 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
 }
 
 Reply KvStateMachine::ApplyEntry(Batch& batch, const Committed& committed,
+                                 const CommandView* command,
                                  std::vector<LeaseChange>& lease_changes) {
   const Entry& entry = *committed.entry;
   if (entry.kind == EntryKind::kCommand) {
-    const std::optional<CommandView> command = ReadCommand(entry.data);
-    if (command) batch.SetTime(command->time_ms);
+    if (command != nullptr) batch.SetTime(command->time_ms);
     const absl::Status well_formed = CheckFormat(command, pending_.cluster_version);
     Reply reply = well_formed;
     if (well_formed.ok()) {
@@ -581,7 +575,7 @@ Reply KvStateMachine::ExecuteTokens(Batch& batch, const CommandView& command) {
 absl::Status KvStateMachine::CheckCommand(std::string_view bytes) const {
   const std::optional<CommandView> command = ReadCommand(bytes);
   // Check against this build's version, because the sender's cluster version may be ahead.
-  RETURN_IF_ERROR(CheckFormat(command, options_.max_cluster_version));
+  RETURN_IF_ERROR(CheckFormat(command ? &*command : nullptr, options_.max_cluster_version));
   // The leader accepts these two commands only from itself, because it must check them first:
   // raising the cluster version stops members that are too old, and DECLARE_USERS requires a quorum
   // to have the same users file.

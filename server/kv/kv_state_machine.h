@@ -84,6 +84,8 @@ class KvStateMachine final : public StateMachine {
   Index applying() const override { return store_.applying(); }
   uint32_t cluster_version() const override { return store_.cluster_version(); }
   uint64_t data_bytes() const override { return store_.data_bytes(); }
+  uint64_t keys() const override { return static_cast<uint64_t>(store_.applied_state().keys); }
+  void Prefetch(std::span<const std::string_view> keys) const override { mvcc()->Prefetch(keys); }
   uint64_t unflushed_bytes() const override { return store_.mvcc()->database().UnflushedBytes(); }
   raft::Members members() const override { return store_.members(); }
 
@@ -105,7 +107,8 @@ class KvStateMachine final : public StateMachine {
   void RollBackPending(std::shared_ptr<const Users> users,
                        std::shared_ptr<const TokenExpiries> token_expiries);
   void NotifyListener(AppliedRevisions applied);
-  Reply ApplyEntry(Batch& batch, const Committed& committed,
+  // `command` is null unless the entry is a well-formed command.
+  Reply ApplyEntry(Batch& batch, const Committed& committed, const CommandView* command,
                    std::vector<LeaseChange>& lease_changes);
   Reply Execute(Batch& batch, const CommandView& command, const Committed& committed,
                 std::vector<LeaseChange>& lease_changes);

@@ -20,8 +20,8 @@ bool ContainsPut(const etcdserverpb::TxnRequest& txn) {
 
 bool MayAddData(const CommandView& command) {
   if (command.kind != kvd::internal::TXN) return true;
-  const absl::StatusOr<etcdserverpb::TxnRequest> txn = BodyOf<etcdserverpb::TxnRequest>(command);
-  return txn.ok() && ContainsPut(*txn);
+  const auto txn = TxnBodyOf(command);
+  return txn.ok() && ContainsPut(**txn);
 }
 
 void SetAcknowledged(const std::map<MemberId, Index>& acknowledged,

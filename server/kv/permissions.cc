@@ -186,17 +186,19 @@ absl::Status Permissions::Check(const CommandView& command) const {
   if (unlimited_ || !auth_status_.ok()) return auth_status_;
   const CommandTraits traits = TraitsOf(command.kind).value_or(CommandTraits());
   if (traits.issuer != CommandTraits::Issuer::kUser) return CheckRoot();
-  const auto check = [this](const auto& body) { return body.ok() ? Check(*body) : body.status(); };
   switch (command.kind) {
     case kvd::internal::PUT: {
-      const std::optional<PutView> put = ReadPut(command.body);
-      if (!put) return MalformedCommandError("PutRequest");
+      ASSIGN_OR_RETURN(const PutView* put, PutBodyOf(command));
       return CheckPut(put->key, put->lease, put->prev_kv);
     }
-    case kvd::internal::DELETE_RANGE:
-      return check(BodyOf<etcdserverpb::DeleteRangeRequest>(command));
-    case kvd::internal::TXN:
-      return check(BodyOf<etcdserverpb::TxnRequest>(command));
+    case kvd::internal::DELETE_RANGE: {
+      ASSIGN_OR_RETURN(const auto deletion, BodyOf<etcdserverpb::DeleteRangeRequest>(command));
+      return Check(deletion);
+    }
+    case kvd::internal::TXN: {
+      ASSIGN_OR_RETURN(const etcdserverpb::TxnRequest* txn, TxnBodyOf(command));
+      return Check(*txn);
+    }
     case kvd::internal::SESSION_OPEN:
       return MayWriteAnyKey() ? absl::OkStatus() : PermissionDeniedError();
     case kvd::internal::LEASE_GRANT:

@@ -1,15 +1,22 @@
 #include "server/kv/upcoming_keys.h"
 
+#include <algorithm>
 #include <optional>
 #include <string_view>
 #include <vector>
 
+#include "absl/container/inlined_vector.h"
 #include "proto/etcd/rpc.pb.h"
 #include "proto/internal/command.pb.h"
 #include "server/kv/command.h"
 
 namespace kv {
 namespace {
+
+// A group is small enough for its records to fit into the CPU cache.
+constexpr size_t kGroupEntries = 64;
+constexpr size_t kSmallTxnBytes = 2048;
+using Lookups = absl::InlinedVector<std::string_view, kGroupEntries>;
 
 std::optional<CommandView> CommandIn(const Committed& committed) {
   if (committed.entry->kind != EntryKind::kCommand) return std::nullopt;
@@ -48,17 +55,45 @@ void AddKeysOfBody(const CommandView& command, bool replies, ReadAhead& ahead) {
   if (request.ok()) AddKeysOf(*request, replies, ahead);
 }
 
+// Adds the key that a put writes, or the keys that a small transaction compares. Its puts mostly
+// have the same keys.
+void AddLookups(const CommandView& command, Lookups& keys) {
+  if (command.kind == kvd::internal::PUT) {
+    if (const auto put = PutBodyOf(command); put.ok()) keys.push_back((*put)->key);
+  } else if (command.kind == kvd::internal::TXN && command.body.size() <= kSmallTxnBytes) {
+    const auto txn = TxnBodyOf(command);
+    if (!txn.ok()) return;
+    for (const etcdserverpb::Compare& compare : (*txn)->compare()) keys.push_back(compare.key());
+  }
+}
+
 }  // namespace
 
-void PrefetchCachedKeys(const Batch& batch, std::span<const Committed> run) {
-  std::vector<std::string_view> keys;
-  keys.reserve(run.size());
-  for (const Committed& committed : run) {
-    const std::optional<CommandView> command = CommandIn(committed);
-    if (!command || command->kind != kvd::internal::PUT) continue;
-    if (const std::optional<PutView> put = ReadPut(command->body)) keys.push_back(put->key);
+const CommandView* UpcomingCommands::Next() {
+  if (next_ > 0) group_[next_ - 1].reset();  // A decoded transaction can be large.
+  if (next_ == group_.size()) DecodeGroup();
+  const std::optional<CommandView>& command = group_[next_++];
+  return command ? &*command : nullptr;
+}
+
+void UpcomingCommands::DecodeGroup() {
+  const std::span<const Committed> entries = rest_.first(std::min(kGroupEntries, rest_.size()));
+  rest_ = rest_.subspan(entries.size());
+  next_ = 0;
+  group_.clear();
+  group_.reserve(entries.size());
+  // Another thread has written the entries. Their fields are at both ends, around the value.
+  for (const Committed& committed : entries) {
+    const std::string& data = committed.entry->data;
+    __builtin_prefetch(data.data());
+    __builtin_prefetch(data.data() + data.size());
   }
-  batch.Prefetch(keys);
+  for (const Committed& committed : entries) group_.push_back(CommandIn(committed));
+  Lookups keys;
+  for (const std::optional<CommandView>& command : group_) {
+    if (command) AddLookups(*command, keys);
+  }
+  store_.Prefetch(keys);
 }
 
 void AddUpcomingKeys(std::span<const Committed> run, ReadAhead& ahead) {

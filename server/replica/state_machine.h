@@ -91,8 +91,11 @@ class StateMachine {
   // The position up to which the state survives a power loss. The log may drop entries through it.
   // Thread-safe.
   virtual absl::StatusOr<Position> Durable() const = 0;
-  virtual uint64_t data_bytes() const = 0;    // Thread-safe. Never waits for the disk.
-  virtual raft::Members members() const = 0;  // The configuration at applied(). Thread-safe.
+  virtual uint64_t data_bytes() const = 0;     // Thread-safe. Never waits for the disk.
+  virtual raft::Members members() const = 0;   // The configuration at applied(). Thread-safe.
+  virtual uint64_t keys() const { return 0; }  // Thread-safe. Never waits for the disk.
+  // Loads what reads of these keys will need into the CPU cache. Thread-safe.
+  virtual void Prefetch(std::span<const std::string_view> /*keys*/) const {}
   // About how much disk space Flush would need. Thread-safe. Never waits for the disk.
   virtual uint64_t unflushed_bytes() const { return 0; }
   // Advances Durable(). Returns DataLoss if the state is corrupt. Thread-safe.

@@ -10,6 +10,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <ranges>
 #include <span>
 #include <string>
 #include <string_view>
@@ -35,6 +36,14 @@ inline constexpr size_t kLongKeyBytes = 4096;
 // A batch of changes that are applied atomically, like rocksdb::WriteBatch. The last change to a
 // key wins. All bytes share one buffer, so adding a row rarely allocates.
 class WriteSet {
+  enum class Kind : uint8_t { kPut, kDelete, kDeleteRange };
+  struct Row {
+    Kind kind = Kind::kPut;
+    size_t offset = 0;  // Where the key begins in bytes_.
+    size_t key_bytes = 0;
+    size_t rest_bytes = 0;  // Size of the value, or of the upper bound.
+  };
+
  public:
   struct Change {
     std::string_view key;
@@ -57,8 +66,11 @@ class WriteSet {
   }
   // Reserves memory for keys and values, so that large ones are copied only once.
   void Reserve(size_t bytes) { bytes_.reserve(bytes); }
-  std::vector<Change> changes() const;  // The result is valid until the set changes.
-  void Clear() {                        // Keeps its memory for the next use.
+  // Returns a range of Change, which is valid until the set changes.
+  auto changes() const {
+    return rows_ | std::views::transform([this](const Row& row) { return ChangeOf(row); });
+  }
+  void Clear() {  // Keeps its memory for the next use.
     rows_.clear();
     bytes_.clear();
   }
@@ -67,18 +79,23 @@ class WriteSet {
   bool empty() const { return rows_.empty(); }
 
  private:
-  enum class Kind : uint8_t { kPut, kDelete, kDeleteRange };
-  struct Row {
-    Kind kind = Kind::kPut;
-    size_t key_bytes = 0;
-    size_t rest_bytes = 0;  // Size of the value, or of the upper bound.
-  };
+  Change ChangeOf(const Row& row) const {
+    const char* const key = bytes_.data() + row.offset;
+    Change change{.key = {key, row.key_bytes}, .value = std::nullopt};
+    const std::string_view rest(key + row.key_bytes, row.rest_bytes);
+    if (row.kind == Kind::kPut) change.value = rest;
+    if (row.kind == Kind::kDeleteRange) change.upper = rest;
+    return change;
+  }
   void Add(Kind kind, std::string_view key, std::string_view rest) {
     if (rows_.empty()) {  // Reserve enough for a typical set, to avoid reallocations.
       rows_.reserve(8);
       if (bytes_.capacity() < 512) bytes_.reserve(512);
     }
-    rows_.push_back({.kind = kind, .key_bytes = key.size(), .rest_bytes = rest.size()});
+    rows_.push_back({.kind = kind,
+                     .offset = bytes_.size(),
+                     .key_bytes = key.size(),
+                     .rest_bytes = rest.size()});
     bytes_.append(key).append(rest);
   }
 
@@ -256,7 +273,10 @@ class Database {
   // RocksDB's estimate of the pending compaction bytes.
   virtual uint64_t CompactionDebt() const { return 0; }
   virtual DatabaseMemory Memory() const = 0;
-  virtual void SetCacheSize(CacheSize) {}  // Evicts the excess at once. Thread-safe.
+  // Limits the block cache to its current contents plus room to grow until the next call, and
+  // evicts any excess at once. Returns how much of its size that leaves to others. Call it about
+  // once a second. Thread-safe.
+  virtual size_t SetCacheSize(CacheSize) { return 0; }
   // Starts a background flush or compaction once cursor seeks have cost more than it would. Ignores
   // seeks in the history. Call it about once a second. May block while one file is compacted.
   virtual absl::Status CompactForReads() { return absl::OkStatus(); }

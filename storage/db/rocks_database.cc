@@ -36,13 +36,15 @@ constexpr size_t kReusedBatchBytesMax = size_t{8} << 20;
 // been one seek for every kBytesPerSeek bytes of data. By then the seeks have cost more than the
 // compaction will. LevelDB's `allowed_seeks` works the same way.
 constexpr size_t kLevel0FilesForReads = 4;
-constexpr uint64_t kBytesPerSeek = 64;
+constexpr uint64_t kBytesPerSeek = 512;
 constexpr uint64_t kRowsForFlushMin = 4096;  // FlushForReads doesn't create smaller files.
 // Each flush adds a history file, and only small ones are merged. So FlushForReads stops here.
 constexpr size_t kHistoryFilesForFlushMax = 32;
 // A compaction holds about a dozen copies of each input file's longest keys, so writing a key of
 // this size lowers the level-0 compaction trigger until the database is closed.
 constexpr size_t kHugeKeyBytes = size_t{256} << 10;
+// The least room that SetCacheSize leaves. Each shard must fit a file's filter, or it never grows.
+constexpr size_t kCacheGrowthBytesMin = size_t{8} << 20;
 // After running out of space, compactions pause for this many calls of RetryCompactions. The pause
 // doubles while they keep failing.
 constexpr int kPauseCallsMin = 2;
@@ -277,8 +279,12 @@ class RocksDatabase : public Database {
     return memory;
   }
 
-  void SetCacheSize(CacheSize size) override {
-    open_->cache->SetCapacity(CacheBytes(open_->configured.block_cache_bytes, size));
+  size_t SetCacheSize(CacheSize size) override {
+    const size_t limit = CacheBytes(open_->configured.block_cache_bytes, size);
+    const size_t capacity =
+        std::min(limit, open_->cache->GetUsage() + std::max(limit / 4, kCacheGrowthBytesMin));
+    open_->cache->SetCapacity(capacity);
+    return limit - capacity;
   }
 
  private:
@@ -388,21 +394,6 @@ class RocksDatabase : public Database {
 };
 
 }  // namespace
-
-std::vector<WriteSet::Change> WriteSet::changes() const {
-  std::vector<Change> changes;
-  changes.reserve(rows_.size());
-  std::string_view rest = bytes_;
-  for (const Row& row : rows_) {
-    Change change{.key = rest.substr(0, row.key_bytes), .value = std::nullopt};
-    const std::string_view second = rest.substr(row.key_bytes, row.rest_bytes);
-    if (row.kind == Kind::kPut) change.value = second;
-    if (row.kind == Kind::kDeleteRange) change.upper = second;
-    changes.push_back(change);
-    rest.remove_prefix(row.key_bytes + row.rest_bytes);
-  }
-  return changes;
-}
 
 absl::StatusOr<std::vector<ExpectedFile>> ListExpectedFiles(rocksdb::Env* env,
                                                             const std::string& path,

@@ -17,8 +17,8 @@ namespace kv {
 // them only once, to clear its sequence numbers.
 inline constexpr char kHistoryTable = 'h';
 inline constexpr std::string_view kHistoryFamily = "history";
-// The share of a state memtable that its Bloom filter takes.
-inline constexpr double kMemtableFilterRatio = 0.07;
+// The share of a state memtable that its Bloom filter takes. That is 10 bits for the smallest rows.
+inline constexpr double kMemtableFilterRatio = 0.03;
 
 // The size of a state memtable. The replica flushes the state after about memtable_bytes of log
 // entries. Make the buffer 50% larger, because if RocksDB flushed on its own just before that,

@@ -90,8 +90,6 @@ KeyRecordPtr Batch::ReadBase(std::string_view key) const {
   return nullptr;
 }
 
-void Batch::Prefetch(std::span<const std::string_view> keys) const { store_.cache_.Prefetch(keys); }
-
 KeyRecordPtr Batch::Get(std::string_view key) {
   if (const auto at = pending_.find(key); at != pending_.end()) return NewestOf(at->second);
   if (auto found = store_.cache_.Find(key, RecordCache::Origin::kWriter)) {
@@ -117,7 +115,9 @@ KeyRecordPtr Batch::WithValue(KeyRecordPtr record) const {
 }
 
 PendingKeys::value_type& Batch::PendingFor(std::string_view key) {
-  const auto at = pending_.lower_bound(key);
+  // The keys of a lease or a large transaction often ascend, which needs no search.
+  const bool is_last = pending_.empty() || pending_.rbegin()->first < key;
+  const auto at = is_last ? pending_.end() : pending_.lower_bound(key);
   if (at != pending_.end() && at->first == key) return *at;
   std::optional<RecordCache::Hit> found = store_.cache_.Find(key, RecordCache::Origin::kWriter);
   KeyRecordPtr base = found ? std::move(found->record) : ReadBase(key);
@@ -149,7 +149,7 @@ int64_t Batch::Count(const KeyRange& range, Revision at) const {
   }
   count = sum.whole;
   // Charge the row limit for the work of SumOf, estimated from the number of keys that it counted.
-  meter_.Charge(static_cast<uint64_t>(count / (2 * KeyCounts::kBucketKeysMax)));
+  meter_.Charge(static_cast<uint64_t>(count / (4 * KeyCounts::kBucketKeysMax)));
   const auto charge = [this](std::string_view key) { meter_.Charge(RowMeter::RowsOf(key)); };
   for (const KeyCounts::Part& end : sum.ends) {
     const absl::StatusOr<int64_t> counted = CountPart(*base_, end, charge);
@@ -234,7 +234,6 @@ void Batch::Delete(PendingKeys::value_type& key) {
 }
 
 void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> record) {
-  std::vector<KeyRecordPtr>& versions = key.second.versions;
   const KeyRecordPtr old = NewestOf(key.second);
   if (record->lease != 0) attached_[record->lease].push_back(&key);
   state_.keys += (record->tombstone ? 0 : 1) - (old == nullptr ? 0 : 1);
@@ -251,7 +250,7 @@ void Batch::Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> recor
                               .previous = old ? ViewOf(*old) : RecordView{}});
   }
   changes_.push_back({.key = &key, .record = record, .previous = old});
-  versions.push_back(std::move(record));
+  key.second.versions.push_back(std::move(record));
 }
 
 std::optional<Lease> Batch::FindLease(int64_t id) const {
@@ -335,7 +334,7 @@ std::vector<std::string> Batch::AttachedKeys(int64_t lease, size_t max, std::str
       if (has_lease(key->second)) keys.push_back(key->first);
     }
   }
-  std::ranges::sort(keys);
+  if (!std::ranges::is_sorted(keys)) std::ranges::sort(keys);
   keys.erase(std::ranges::unique(keys).begin(), keys.end());
   if (keys.size() > max) keys.resize(max);
   return keys;
@@ -399,16 +398,16 @@ bool Batch::HasMilestone(const Change& change) const {
     const auto earlier = base_->Get(MilestoneKey(change.key->first, base_revision_));
     if (!Require(earlier.status()) || earlier->has_value()) return false;
   }
-  const std::vector<KeyRecordPtr>& versions = change.key->second.versions;
+  const auto& versions = change.key->second.versions;
   return std::none_of(versions.rbegin(), versions.rend(), [&change](const KeyRecordPtr& version) {
     return version->mod == change.record->mod && version->sub < change.record->sub &&
            IsMilestone(*version);
   });
 }
 
-void Batch::Rows::Put(std::string_view key, std::string_view value) {
-  writes.Put(key, value);
-  grown += static_cast<int64_t>(key.size() + value.size());
+void Batch::Rows::Put(std::string_view key, std::string_view head, std::string_view rest) {
+  writes.Put(key, head, rest);
+  grown += static_cast<int64_t>(key.size() + head.size() + rest.size());
 }
 
 void Batch::Rows::Replace(size_t bytes) {
@@ -416,29 +415,36 @@ void Batch::Rows::Replace(size_t bytes) {
   replaced += bytes;
 }
 
+Batch::WrittenKeys Batch::Written() const {
+  WrittenKeys written;
+  written.reserve(pending_.size());
+  for (const PendingKeys::value_type& key : pending_) {
+    if (!key.second.versions.empty()) written.push_back(&key);
+  }
+  return written;
+}
+
 // Encodes the batch as database writes. Each table's rows are added in sorted order, because the
 // memtable inserts a row faster if it follows the previous row of the same table.
-Batch::Rows Batch::EncodeRows() const {
-  Rows rows;
+Batch::Rows Batch::EncodeRows(const WrittenKeys& written, WriteSet empty) const {
+  Rows rows{.writes = std::move(empty)};
   WriteSet& writes = rows.writes;
   ReserveRows(changes_, writes);
   std::string row;
-  std::string bytes;
-  for (const auto& [key, pending] : pending_) {
-    if (pending.versions.empty()) continue;
+  for (const PendingKeys::value_type* each : written) {
+    const auto& [key, pending] = *each;
     row.clear();
     AppendCurrentKey(row, key);
     if (pending.base != nullptr) rows.Replace(row.size() + EncodedBytes(ViewOf(*pending.base)));
     if (!pending.versions.back()->tombstone) {
-      bytes.clear();
-      AppendKeyRecord(bytes, ViewOf(*pending.versions.back()));
-      rows.Put(row, bytes);
+      const EncodedRecord record(ViewOf(*pending.versions.back()));
+      rows.Put(row, record.head(), record.value());
     } else if (pending.base != nullptr) {
       writes.Delete(row);
     }
   }
-  for (const auto& [key, pending] : pending_) {
-    if (pending.versions.empty()) continue;
+  for (const PendingKeys::value_type* each : written) {
+    const auto& [key, pending] = *each;
     const int64_t before = pending.base != nullptr ? pending.base->lease : 0;
     const int64_t after = pending.versions.back()->lease;  // A tombstone has no lease.
     if (before == after) continue;
@@ -468,14 +474,14 @@ void Batch::EncodeChanges(Rows& rows) const {
     row.clear();
     bytes.clear();
     AppendHistoryKey(row, record.mod, record.sub);
-    AppendHistoryRow(bytes,
-                     {.was_live = change.previous != nullptr,
-                      .is_live = !record.tombstone,
-                      .milestone = HasMilestone(change),
-                      .value_bytes = record.value_bytes(),
-                      .key = change.key->first,
-                      .previous = change.previous ? ViewOf(*change.previous) : RecordView{}});
-    rows.Put(row, bytes);
+    const std::string_view previous_value = AppendHistoryHead(
+        bytes, {.was_live = change.previous != nullptr,
+                .is_live = !record.tombstone,
+                .milestone = HasMilestone(change),
+                .value_bytes = record.value_bytes(),
+                .key = change.key->first,
+                .previous = change.previous ? ViewOf(*change.previous) : RecordView{}});
+    rows.Put(row, bytes, previous_value);
   }
   for (const Change& change : changes_) {
     const KeyRecord& record = *change.record;

@@ -35,7 +35,7 @@ struct Deletions {
     row.previous.value = {};
     row.previous.out_of_line = {};
     std::string bytes;
-    AppendHistoryRow(bytes, row);
+    AppendHistoryHead(bytes, row);
     writes.Put(history.key(), bytes);
     freed += history.value().size() - bytes.size();
   }

@@ -63,19 +63,29 @@ KeyRecordPtr CopyKeyRecord(const RecordView& view) {
 
 // An extra 0 before `version` marks an out-of-line value. This is unambiguous, because the version
 // of a live key is never 0.
-void AppendKeyRecord(std::string& out, const RecordView& record) {
-  PutVarint(out, static_cast<uint64_t>(record.mod));
-  PutVarint(out, record.sub);
-  PutVarint(out, static_cast<uint64_t>(record.create));
-  if (record.out_of_line) PutVarint(out, 0);
-  PutVarint(out, static_cast<uint64_t>(record.version));
-  PutVarint(out, static_cast<uint64_t>(record.lease));
+EncodedRecord::EncodedRecord(const RecordView& record) {
+  const auto add = [this](auto integer) {
+    auto value = static_cast<uint64_t>(integer);
+    for (; value >= 0x80; value >>= 7) head_[head_bytes_++] = static_cast<char>(value | 0x80);
+    head_[head_bytes_++] = static_cast<char>(value);
+  };
+  add(record.mod);
+  add(record.sub);
+  add(record.create);
+  if (record.out_of_line) add(0);
+  add(record.version);
+  add(record.lease);
   if (record.out_of_line) {
-    PutVarint(out, record.out_of_line.bytes);
-    PutVarint(out, record.out_of_line.checksum);
+    add(record.out_of_line.bytes);
+    add(record.out_of_line.checksum);
   } else {
-    out.append(record.value);
+    value_ = record.value;
   }
+}
+
+void AppendKeyRecord(std::string& out, const RecordView& record) {
+  const EncodedRecord encoded(record);
+  out.append(encoded.head()).append(encoded.value());
 }
 
 size_t EncodedBytes(const RecordView& record) {
@@ -125,13 +135,16 @@ std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes) {
   return lease;
 }
 
-void AppendHistoryRow(std::string& out, const HistoryRow& row) {
+std::string_view AppendHistoryHead(std::string& out, const HistoryRow& row) {
   out.push_back(static_cast<char>((row.was_live ? kWasLive : 0) | (row.is_live ? kIsLive : 0) |
                                   (row.milestone ? kMilestone : 0)));
   PutVarint(out, row.value_bytes);
   PutVarint(out, row.key.size());
   out.append(row.key);
-  if (row.was_live) AppendKeyRecord(out, row.previous);
+  if (!row.was_live) return {};
+  const EncodedRecord previous(row.previous);
+  out.append(previous.head());
+  return previous.value();
 }
 
 std::optional<HistoryRow> DecodeHistoryRow(std::string_view bytes) {

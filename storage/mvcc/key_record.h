@@ -1,6 +1,7 @@
 // One version of a key, and its encoding. Format: storage/README.md, "State machine tables".
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -46,6 +47,19 @@ using RecordView = BasicKeyRecord<std::string_view>;
 RecordView ViewOf(const KeyRecord& record);
 // Encodes a live version. An out-of-line value is encoded as its size and checksum.
 void AppendKeyRecord(std::string& out, const RecordView& record);
+// The encoding in two parts, so that a caller can copy the value straight to its destination.
+class EncodedRecord {
+ public:
+  explicit EncodedRecord(const RecordView& record);
+  std::string_view head() const { return {head_.data(), head_bytes_}; }
+  std::string_view value() const { return value_; }  // Points into the record.
+  size_t size() const { return head_bytes_ + value_.size(); }
+
+ private:
+  std::array<char, 64> head_{};
+  size_t head_bytes_ = 0;
+  std::string_view value_;
+};
 bool DecodeKeyRecord(std::string_view bytes, RecordView& record);  // Returns false if malformed.
 KeyRecordPtr CopyKeyRecord(const RecordView& view);
 size_t EncodedBytes(const RecordView& record);  // The number of bytes that AppendKeyRecord writes.
@@ -96,7 +110,8 @@ struct Lease {
 std::string EncodeLease(const Lease& lease);  // Omits the id, which is in the row's key.
 std::optional<Lease> DecodeLease(int64_t id, std::string_view bytes);
 
-void AppendHistoryRow(std::string& out, const HistoryRow& row);
+// Appends the row up to the replaced version's inline value, and returns that value.
+std::string_view AppendHistoryHead(std::string& out, const HistoryRow& row);
 std::optional<HistoryRow> DecodeHistoryRow(std::string_view bytes);
 
 }  // namespace kv

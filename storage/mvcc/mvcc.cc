@@ -1,5 +1,6 @@
 #include "storage/mvcc/mvcc.h"
 
+#include <algorithm>
 #include <cmath>
 #include <utility>
 
@@ -21,6 +22,7 @@ constexpr std::string_view kCountsRow = "counts";  // The revision of the stored
 // Commit persists the key counts after this many key changes, provided that there were also at
 // least 8 changes per dirty bucket. This bounds the history that LoadCounts replays after a crash.
 constexpr size_t kChangesUnpersistedMin = 16384;
+constexpr size_t kReusedWriteBytesMax = size_t{1} << 20;
 
 std::string EncodeAppliedState(const AppliedState& state) {
   std::string out;
@@ -405,7 +407,8 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
     batch.SetMetadata(kQuotasRow, batch.quotas_->Encode(batch.revision()));
     if (batch.quotas_->size() == 0) batch.quotas_.reset();
   }
-  auto [writes, grown, replaced] = batch.EncodeRows();
+  const Batch::WrittenKeys written = batch.Written();
+  auto [writes, grown, replaced] = batch.EncodeRows(written, std::exchange(spare_writes_, {}));
   RETURN_IF_ERROR(batch.status());
   writes.Put(MetadataKey(kAppliedStateRow), EncodeAppliedState(batch.state_));
 
@@ -415,8 +418,13 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   writes.Put(MetadataKey(kSizeRow), EncodeU64(row_bytes));
   RETURN_IF_ERROR(database_->Write(writes, Sync::kNo));
   row_bytes_ = row_bytes;
+  if (writes.bytes() <= kReusedWriteBytesMax) {
+    writes.Clear();
+    spare_writes_ = std::move(writes);
+  }
   const bool compacts = applied_state().compacted != batch.state_.compacted;
-  Publish(batch);
+  UpdateCache(written);
+  Publish(batch, written);
   changes_since_persisted_ += batch.changes_.size();
   RETURN_IF_ERROR(SplitOversized());
   // Open catches the counts up from the history, so persist them before compaction deletes it.
@@ -431,12 +439,23 @@ absl::Status Mvcc::Commit(Batch batch, Position applied, uint64_t digest) {
   return PersistCounts();
 }
 
-void Mvcc::Publish(const Batch& batch) {
-  for (const auto& [key, pending] : batch.pending_) {
-    if (pending.versions.empty()) continue;
-    const KeyRecordPtr& last = pending.versions.back();
-    cache_.Set(key, last->tombstone ? nullptr : last, last->mod);
+void Mvcc::UpdateCache(const Batch::WrittenKeys& written) {
+  constexpr size_t kGroupKeys = 32;
+  for (std::span rest = written; !rest.empty();) {
+    const std::span group = rest.first(std::min(kGroupKeys, rest.size()));
+    rest = rest.subspan(group.size());
+    // Writing the database has pushed the entries out of the CPU cache.
+    absl::InlinedVector<std::string_view, kGroupKeys> keys;
+    for (const PendingKeys::value_type* each : group) keys.push_back(each->first);
+    cache_.Prefetch(keys);
+    for (const PendingKeys::value_type* each : group) {
+      const KeyRecordPtr& last = each->second.versions.back();
+      cache_.Set(each->first, last->tombstone ? nullptr : last, last->mod);
+    }
   }
+}
+
+void Mvcc::Publish(const Batch& batch, const Batch::WrittenKeys& written) {
   // `data` receives the old view. It is declared before the lock so that it is destroyed after the
   // unlock, because its destructor locks a database mutex.
   std::shared_ptr<const DatabaseView> data = database_->View();
@@ -444,8 +463,8 @@ void Mvcc::Publish(const Batch& batch) {
   data_.swap(data);
   state_ = batch.state_;
   quotas_ = batch.quotas_;
-  for (const auto& [key, pending] : batch.pending_) {
-    if (pending.versions.empty()) continue;
+  for (const PendingKeys::value_type* each : written) {
+    const auto& [key, pending] = *each;
     const int64_t delta =
         (pending.versions.back()->tombstone ? 0 : 1) - (pending.base != nullptr ? 1 : 0);
     if (delta != 0) KV_CHECK(counts_.Add(key, delta), "a bucket has a negative number of keys");
@@ -526,8 +545,7 @@ DatabaseMemory Mvcc::Memory() const {
 }
 
 void Mvcc::SetCacheSize(CacheSize size) {
-  database_->SetCacheSize(size);
-  cache_.SetLimit(CacheBytes(cache_bytes_, size));
+  cache_.SetLimit(CacheBytes(cache_bytes_, size), database_->SetCacheSize(size));
 }
 
 absl::Status Mvcc::SetLocalMetadata(std::string_view name, std::string_view value) {

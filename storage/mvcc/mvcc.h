@@ -19,6 +19,7 @@
 #include <vector>
 
 #include "absl/base/thread_annotations.h"
+#include "absl/container/inlined_vector.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "base/entry.h"
@@ -66,7 +67,8 @@ enum class Direction { kAscending, kDescending };
 // A key that the current batch has read or written. `versions` is empty if it was only read.
 struct PendingKey {
   KeyRecordPtr base;  // The record in the database, or null if the key is not there.
-  std::vector<KeyRecordPtr> versions;  // The batch's versions and tombstones, oldest first.
+  // The batch's versions and tombstones, oldest first.
+  absl::InlinedVector<KeyRecordPtr, 1> versions;
 };
 using PendingKeys = std::map<std::string, PendingKey, std::less<>>;
 
@@ -297,8 +299,6 @@ class Batch {
   const AppliedState& applied_state() const { return state_; }
   size_t changes() const { return changes_.size(); }  // The number of key changes so far.
   bool changed() const { return sub_ > 0; }  // Whether the current command has changed a key.
-  // Prefetches the cached records for these keys into the CPU cache, before commands use them.
-  void Prefetch(std::span<const std::string_view> keys) const;
   // The revision at which the current command reads.
   Revision read_revision() const { return state_.revision + (changed() ? 1 : 0); }
   // The cost of the commands so far, in bytes. A change costs 1 KiB plus the size of its key and
@@ -382,7 +382,7 @@ class Batch {
     int64_t grown = 0;      // How much Mvcc::data_bytes changes.
     uint64_t replaced = 0;  // Bytes of the rows that this batch overwrites or deletes.
 
-    void Put(std::string_view key, std::string_view value);
+    void Put(std::string_view key, std::string_view head, std::string_view rest = {});
     void Replace(size_t bytes);  // Accounts for an overwritten or deleted row.
   };
 
@@ -390,7 +390,9 @@ class Batch {
   PendingKeys::value_type& PendingFor(std::string_view key);
   void Delete(PendingKeys::value_type& key);
   void Write(PendingKeys::value_type& key, std::shared_ptr<KeyRecord> record);
-  Rows EncodeRows() const;
+  using WrittenKeys = std::vector<const PendingKeys::value_type*>;
+  WrittenKeys Written() const;  // The pending keys that have changed, in order.
+  Rows EncodeRows(const WrittenKeys& written, WriteSet empty) const;  // Reuses `empty`.
   void EncodeChanges(Rows& rows) const;
 
   Mvcc& store_;
@@ -469,6 +471,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   absl::StatusOr<Current> GetCurrent(std::string_view key) const;
   // Like GetCurrent, but never waits for the disk. Returns nullopt if the answer is not in memory.
   std::optional<Current> FindCurrent(std::string_view key) const;
+  // Loads the cached records of these keys into the CPU cache, just before they are used.
+  void Prefetch(std::span<const std::string_view> keys) const { cache_.Prefetch(keys); }
   // Returns a lower bound on the number of live keys in `range`, without I/O. The bound leaves out
   // the partly covered buckets (counts.h) at the two ends of the range.
   int64_t CountAtLeast(const KeyRange& range) const;
@@ -500,8 +504,10 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   const Database& database() const { return *database_; }
   uint64_t SizeOnDisk() const { return database_->SizeOnDisk(); }
   uint64_t CompactionDebt() const { return database_->CompactionDebt(); }
-  DatabaseMemory Memory() const;      // The result includes the record cache.
-  void SetCacheSize(CacheSize size);  // Resizes both the block cache and the record cache.
+  DatabaseMemory Memory() const;  // The result includes the record cache.
+  // Resizes the block cache and the record cache, which may use what the block cache leaves free.
+  // Call it about once a second.
+  void SetCacheSize(CacheSize size);
 
   // Deletes up to `rows_max` rows of compacted history, and fewer if their keys are long. Returns
   // whether there is more to delete.
@@ -542,7 +548,8 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   // Returns the bytes written, or 0 if no values were left.
   absl::StatusOr<uint64_t> MoveValues() ABSL_EXCLUSIVE_LOCKS_REQUIRED(cleanup_mutex_);
   std::optional<Current> FindCached(std::string_view key) const;  // Searches only the record cache.
-  void Publish(const Batch& batch);
+  void UpdateCache(const Batch::WrittenKeys& written);
+  void Publish(const Batch& batch, const Batch::WrittenKeys& written);
   absl::Status WriteAndRenewView(const WriteSet& writes)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
   absl::Status SplitOversized() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_);
@@ -554,6 +561,7 @@ class Mvcc : public std::enable_shared_from_this<Mvcc> {
   mutable RecordCache cache_;
   mutable PastCounts past_counts_;
   mutable std::atomic<Revision> values_checked_{0};  // CheckValues has verified up to here.
+  WriteSet spare_writes_;  // An empty set whose memory the next Commit reuses.
 
   // Held throughout CompactStep and Reclaim. Acquire it before write_mutex_.
   Mutex cleanup_mutex_;

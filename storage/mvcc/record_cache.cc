@@ -6,6 +6,7 @@
 #include <string>
 #include <utility>
 
+#include "absl/container/inlined_vector.h"
 #include "base/check.h"
 
 namespace kv {
@@ -13,27 +14,33 @@ namespace {
 
 constexpr size_t kShards = 16;
 constexpr size_t kSlotsMin = 16;
+// Updates use borrowed memory only until the cache has this size.
+constexpr size_t kBorrowedByWritesMax = size_t{64} << 20;
 
 }  // namespace
 
 // A variable-size entry: the key and the encoded record follow this header in memory.
 class RecordCache::Entry {
  public:
-  static std::unique_ptr<Entry> Make(std::string_view key, KeyRecordPtr record, Revision since) {
-    thread_local std::string encoded;  // Reused to avoid an allocation per call.
-    encoded.clear();
-    if (record != nullptr && record->value_bytes() < kOutOfLineBytesMin) {
-      AppendKeyRecord(encoded, ViewOf(*record));
-      record = nullptr;
-    }
-    auto* const entry = ::new (::operator new(sizeof(Entry) + key.size() + encoded.size())) Entry;
-    entry->since_ = since;
-    entry->large_ = std::move(record);
+  static std::unique_ptr<Entry> Make(std::string_view key, const KeyRecordPtr& record,
+                                     Revision since) {
+    const size_t used = sizeof(Entry) + key.size() + InlineBytes(record);
+    const size_t allocated = (used + kAlignment - 1) / kAlignment * kAlignment;
+    std::unique_ptr<Entry> entry(::new (::operator new(allocated)) Entry);
     entry->key_bytes_ = static_cast<uint32_t>(key.size());
-    entry->record_bytes_ = static_cast<uint32_t>(encoded.size());
-    char* const after_key = std::ranges::copy(key, reinterpret_cast<char*>(entry + 1)).out;
-    std::ranges::copy(encoded, after_key);
-    return std::unique_ptr<Entry>(entry);
+    entry->capacity_ = static_cast<uint16_t>(allocated - sizeof(Entry) - key.size());
+    std::ranges::copy(key, reinterpret_cast<char*>(entry.get() + 1));
+    entry->Assign(record, since);
+    return entry;
+  }
+  // Stores `record` in place if that doesn't change cost(), and returns whether it did. The entry
+  // is usually in the CPU cache, whereas newly allocated memory is not.
+  bool Overwrite(const KeyRecordPtr& record, Revision since) {
+    const size_t bytes = InlineBytes(record);
+    const bool fits = bytes > 0 && bytes <= capacity_ && capacity_ - bytes < 2 * kAlignment;
+    if (!fits || large_ != nullptr) return false;
+    Assign(record, since);
+    return true;
   }
   // Forces an unsized delete, because the allocation is larger than sizeof(Entry).
   static void operator delete(void* entry) { ::operator delete(entry); }
@@ -52,14 +59,34 @@ class RecordCache::Entry {
   // allocator rounds a block up by an eighth.
   size_t cost() const {
     const size_t large = large_ == nullptr ? 0 : sizeof(KeyRecord) + large_->value.capacity();
-    return 3 * sizeof(Slot) + (sizeof(Entry) + key_bytes_ + record_bytes_ + large) * 9 / 8;
+    return 3 * sizeof(Slot) + (sizeof(Entry) + key_bytes_ + capacity_ + large) * 9 / 8;
   }
 
  private:
+  static constexpr size_t kAlignment = 16;
+
+  // Returns the size of the encoded record, or 0 if the record is large or null.
+  static size_t InlineBytes(const KeyRecordPtr& record) {
+    const bool is_small = record != nullptr && record->value_bytes() < kOutOfLineBytesMin;
+    return is_small ? EncodedBytes(ViewOf(*record)) : 0;
+  }
+  void Assign(const KeyRecordPtr& record, Revision since) {
+    since_ = since;
+    record_bytes_ = static_cast<uint16_t>(InlineBytes(record));
+    if (record_bytes_ == 0) {
+      large_ = record;
+      return;
+    }
+    const EncodedRecord encoded(ViewOf(*record));
+    char* const after_key = reinterpret_cast<char*>(this + 1) + key_bytes_;
+    std::ranges::copy(encoded.value(), std::ranges::copy(encoded.head(), after_key).out);
+  }
+
   Revision since_ = 0;
   KeyRecordPtr large_;  // Set instead of the encoded record if the value is large.
   uint32_t key_bytes_ = 0;
-  uint32_t record_bytes_ = 0;  // The size is 0 if the record is large or the key does not exist.
+  uint16_t record_bytes_ = 0;  // See InlineBytes.
+  uint16_t capacity_ = 0;      // The space for the encoded record.
 };
 
 RecordCache::RecordCache(size_t bytes_max, KeyedHash hash) : hash_(hash), shards_(kShards) {
@@ -112,7 +139,8 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) {
   constexpr size_t kLine = 64;
   // Guess the size of an entry, because reading its real size would itself be a cache miss.
   constexpr size_t kEntryBytes = 6 * kLine;
-  std::vector<uint64_t> hashes(keys.size());
+  if (keys.size() < 2) return;  // There is nothing to overlap.
+  absl::InlinedVector<uint64_t, 64> hashes(keys.size());
   std::ranges::transform(keys, hashes.begin(), hash_);
   for (const bool is_entry_pass : {false, true}) {
     for (const uint64_t hash : hashes) {
@@ -129,25 +157,29 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) {
   }
 }
 
-void RecordCache::Set(std::string_view key, KeyRecordPtr record, Revision since) {
+void RecordCache::Set(std::string_view key, const KeyRecordPtr& record, Revision since) {
   const uint64_t hash = hash_(key);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   shard.changed = since;
   const size_t place = FindSlot(shard, hash, key);
   Origin origin = Origin::kWriter;
-  if (shard.slots[place].entry == nullptr) {
+  if (Slot& slot = shard.slots[place]; slot.entry == nullptr) {
     // Don't let deletions and large values that nobody reads evict useful entries.
     if (record == nullptr || record->out_of_line) return;
     if (record->version == 1) origin = Origin::kCreator;
+  } else if (slot.entry->Overwrite(record, since)) {
+    slot.used = true;
+    return;
   }
-  Store(shard, hash, place, Entry::Make(key, std::move(record), since), origin);
+  Store(shard, hash, place, Entry::Make(key, record, since), origin);
 }
 
-void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_of, Origin origin) {
+void RecordCache::Offer(std::string_view key, const KeyRecordPtr& record, Revision as_of,
+                        Origin origin) {
   const uint64_t hash = hash_(key);
   const Revision since = record == nullptr ? as_of : record->mod;
-  std::unique_ptr<Entry> entry = Entry::Make(key, std::move(record), since);
+  std::unique_ptr<Entry> entry = Entry::Make(key, record, since);
   Shard& shard = ShardOf(hash);
   const MutexLock lock(shard.mutex);
   // Ignore the offer if the shard was written after `as_of`. The key may have been set and evicted
@@ -159,12 +191,8 @@ void RecordCache::Offer(std::string_view key, KeyRecordPtr record, Revision as_o
 
 void RecordCache::Store(Shard& shard, uint64_t hash, size_t place, std::unique_ptr<Entry> entry,
                         Origin origin) {
-  // Writes may grow the shard only to a fraction of its limit (see record_cache.h).
-  size_t share = shard.bytes_max;
-  if (origin == Origin::kWriter) share /= 2;
-  if (origin == Origin::kCreator) share /= 8;
-  // A shard that is already larger than that keeps its size.
-  const size_t limit = std::max(shard.bytes, share);
+  // A shard that is already larger than this origin may make it keeps its size.
+  const size_t limit = std::max(shard.bytes, shard.bytes_max[static_cast<size_t>(origin)]);
   if (Slot& old = shard.slots[place]; old.entry != nullptr) {
     const size_t bytes = shard.bytes - old.entry->cost() + entry->cost();
     if (bytes <= limit) {
@@ -225,11 +253,13 @@ void RecordCache::Erase(Shard& shard, size_t place) {
   }
 }
 
-void RecordCache::SetLimit(size_t bytes_max) {
+void RecordCache::SetLimit(size_t own, size_t borrowed) {
+  const size_t all = own + borrowed;
+  const size_t written = std::max(own / 2, std::min(own / 2 + borrowed, kBorrowedByWritesMax));
   for (Shard& shard : shards_) {
     const MutexLock lock(shard.mutex);
-    shard.bytes_max = bytes_max / kShards;
-    while (shard.bytes > shard.bytes_max) EvictOne(shard);
+    shard.bytes_max = {all / kShards, written / kShards, own / 8 / kShards};
+    while (shard.bytes > all / kShards) EvictOne(shard);
   }
 }
 

@@ -14,6 +14,7 @@
 // large one. Callers that know their keys in advance can call Prefetch.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -49,14 +50,16 @@ class RecordCache {
   // Stores the record that a command wrote at revision `since`. Must be called from one thread, in
   // revision order. If the record is too big to cache, the key's old entry is just removed. A
   // deletion or a record with an out-of-line value is stored only if the key is already cached.
-  void Set(std::string_view key, KeyRecordPtr record, Revision since);
+  void Set(std::string_view key, const KeyRecordPtr& record, Revision since);
   // Stores what a view at revision `as_of` returned for `key`, unless it may be outdated.
-  void Offer(std::string_view key, KeyRecordPtr record, Revision as_of,
+  void Offer(std::string_view key, const KeyRecordPtr& record, Revision as_of,
              Origin origin = Origin::kReader);
 
   size_t bytes() const;
-  void SetLimit(size_t bytes_max);  // Evicts the excess entries at once.
-  void DropUnread();                // Evicts the entries that only writes have used.
+  // The limit is `own` plus `borrowed`, which is memory that another cache doesn't need now. Evicts
+  // the excess entries at once.
+  void SetLimit(size_t own, size_t borrowed = 0);
+  void DropUnread();  // Evicts the entries that only writes have used.
 
  private:
   class Entry;
@@ -76,8 +79,8 @@ class RecordCache {
     // entry that was not used since its last visit.
     size_t hand ABSL_GUARDED_BY(mutex) = 0;
     size_t bytes ABSL_GUARDED_BY(mutex) = 0;
-    size_t bytes_max ABSL_GUARDED_BY(mutex) = 0;
-    Revision changed ABSL_GUARDED_BY(mutex) = 0;  // Revision of the latest Set.
+    std::array<size_t, 3> bytes_max ABSL_GUARDED_BY(mutex) = {};  // For each Origin.
+    Revision changed ABSL_GUARDED_BY(mutex) = 0;                  // Revision of the latest Set.
   };
 
   // Returns the index of the key's slot, or of the free slot where the key would go.

@@ -52,7 +52,7 @@ class ReplayableDatabase final : public Database {
   }
   uint64_t SizeOnDisk() const override { return real_->SizeOnDisk(); }
   DatabaseMemory Memory() const override { return {}; }
-  void SetCacheSize(CacheSize size) override { real_->SetCacheSize(size); }
+  size_t SetCacheSize(CacheSize size) override { return real_->SetCacheSize(size); }
 
  private:
   const std::unique_ptr<Database> real_;

@@ -161,7 +161,7 @@ Task<Encoded<etcdserverpb::AlarmResponse>> MaintenanceService::Alarm(
   if (request.message.action() != etcdserverpb::AlarmRequest::GET) {
     CO_RETURN_IF_ERROR(parts_.context.PermissionsOf(call.principal).CheckRoot());
     co_return co_await parts_.context.Propose<etcdserverpb::AlarmResponse>(
-        call, EncodeCommand(kvd::internal::ALARM, std::move(request.bytes)));
+        call, EncodeCommand(kvd::internal::ALARM, request.bytes));
   }
   // Wait for a read index, so that listing alarms needs a quorum, as in etcd.
   CO_RETURN_IF_ERROR(co_await parts_.context.ReadIndex(call));

@@ -16,6 +16,10 @@ constexpr uint64_t kIdleBufferBytes = uint64_t{8} << 20;
 // The longest time that applied entries stay unflushed. Until a flush, the log holds their only
 // durable copy, so log corruption would lose them.
 constexpr absl::Duration kUnflushedAgeMax = absl::Minutes(5);
+// Many small entries are flushed early too, because a memtable with few rows fits into the CPU
+// cache. A large store waits for more of them, or its compactions would rewrite it too often.
+constexpr uint64_t kFlushEntriesMin = 20'000;
+constexpr uint64_t kKeysPerUnflushedEntry = 8;
 constexpr uint64_t kJitterSteps = 256;
 constexpr absl::Duration kSlowReportInterval = absl::Minutes(1);  // Minimum time between warnings.
 
@@ -33,15 +37,16 @@ Flusher::Flusher(const ReplicaOptions& options, const ReplicaParts& parts, RaftL
       flushed_(core.log().base().index),
       flush_loop_(parts.runtime->NewSequence("kvd-flush")) {}
 
-uint64_t Flusher::BytesPerFlush() const {
+bool Flusher::IsEnoughToFlush(uint64_t bytes, uint64_t entries) const {
   const uint64_t limit = options_.flush_log_bytes;
   const bool is_idle = last_append_at_ == absl::InfiniteDuration();
-  if (is_idle) return limit / 8;
+  if (is_idle) return bytes >= limit / 8;
+  // Subtract up to 25% at random, so that the members do not all flush at the same moment.
+  const auto jittered = [this](uint64_t full) { return full - full / 4 * jitter_ / kJitterSteps; };
   // Flush a small store earlier to save memory. Each unflushed entry is held three times: in the
   // in-memory log, in the log's memtable and in the state machine's memtable.
-  const uint64_t bytes = std::clamp(data_bytes_ / 4, limit / 2, limit);
-  // Subtract up to 25% at random, so that the members do not all flush at the same moment.
-  return bytes - bytes / 4 * jitter_ / kJitterSteps;
+  return bytes >= jittered(std::clamp(data_bytes_ / 4, limit / 2, limit)) ||
+         entries >= jittered(std::max(kFlushEntriesMin, keys_ / kKeysPerUnflushedEntry));
 }
 
 // A flush that runs out of space ends the process, so one that can wait must check this first.
@@ -56,7 +61,8 @@ void Flusher::FlushIfDue(bool log_full) {
   if (parts_.machine->health() == raft::Health::kStalled) return;
   const uint64_t unflushed_bytes = core_.log().BytesIn(flushed, core_.applied());
   flush_deadline_ = std::min(flush_deadline_, loop_.Now() + kUnflushedAgeMax);
-  if (unflushed_bytes < BytesPerFlush() && !log_full && loop_.Now() < flush_deadline_) return;
+  const bool is_enough = IsEnoughToFlush(unflushed_bytes, core_.applied() - flushed);
+  if (!is_enough && !log_full && loop_.Now() < flush_deadline_) return;
   if (!log_full && !HasRoomFor(parts_.machine->unflushed_bytes())) return;
   flush_deadline_ = absl::InfiniteDuration();
   jitter_ = parts_.runtime->Random() % kJitterSteps;
@@ -104,6 +110,7 @@ void Flusher::OnTick() {
     if (log_.Memory().write_buffers >= kIdleBufferBytes && HasRoomFor(bytes)) log_.ReleaseBuffers();
   }
   data_bytes_ = parts_.machine->data_bytes();
+  keys_ = parts_.machine->keys();
   core_.SetDataBytes(data_bytes_);
   FlushIfDue(/*log_full=*/false);
   ReportSlowFollowers();

@@ -30,7 +30,7 @@ class Flusher {
   Pacer& pacer() { return pacer_; }
 
  private:
-  uint64_t BytesPerFlush() const;
+  bool IsEnoughToFlush(uint64_t bytes, uint64_t entries) const;
   bool HasRoomFor(uint64_t bytes) const;
   void ReportSlowFollowers();
 
@@ -43,6 +43,7 @@ class Flusher {
   Pacer pacer_;
   Index flushed_;            // The state machine is flushed through this index.
   uint64_t data_bytes_ = 0;  // The state machine's size at the last tick.
+  uint64_t keys_ = 0;        // Its number of keys at that time.
   uint64_t jitter_ = 0;      // Random; makes the next flush up to 25% earlier.
   // The log's last index and when it last changed. The time is infinite while the member is idle.
   Index last_index_ = 0;

@@ -28,7 +28,7 @@ void Pacer::FlushBegins(uint64_t bytes, absl::Duration now) {
 void Pacer::FlushEnds(absl::Duration now) {
   flushing_ = false;
   // Ignore a small flush, because it says little about the disk's speed.
-  if (flush_bytes_ < log_bytes_max_ / 8) return;
+  if (flush_bytes_ < log_bytes_max_ / 16) return;
   const double seconds = std::max(absl::ToDoubleSeconds(now - flush_began_), kMinSeconds);
   flush_rate_ = static_cast<double>(flush_bytes_) / seconds;
 }

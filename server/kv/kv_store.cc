@@ -5,40 +5,29 @@
 #include "server/kv/ttl_leases.h"
 
 namespace kv {
-namespace {
-
-absl::StatusOr<etcdserverpb::RangeResponse> AnswerCurrent(const Mvcc::Current& current,
-                                                          const etcdserverpb::RangeRequest& request,
-                                                          uint64_t bytes_max) {
-  etcdserverpb::RangeResponse response;
-  response.mutable_header()->set_revision(current.revision);
-  RETURN_IF_ERROR(AnswerOneKey(current.record.get(), request, bytes_max, response));
-  return response;
-}
-
-}  // namespace
 
 KvStore::KvStore(std::shared_ptr<Mvcc> map, StateMetadata metadata,
                  std::shared_ptr<StateCorruption> findings)
     : corruption_(std::move(findings)), mvcc_(std::move(map)), metadata_(std::move(metadata)) {}
 
-std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> KvStore::RangeFromCache(
-    const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const {
-  if (!ReadsOneCurrentKey(request)) return std::nullopt;
-  const std::optional<Mvcc::Current> current = mvcc()->FindCurrent(request.key());
-  if (!current) return std::nullopt;
-  return AnswerCurrent(*current, request, bytes_max);
+absl::StatusOr<Mvcc::Current> KvStore::Get(std::string_view key, Revision revision) const {
+  if (revision <= 0) return mvcc()->GetCurrent(key);
+  ASSIGN_OR_RETURN(const View view, mvcc()->At(revision));
+  ASSIGN_OR_RETURN(KeyRecordPtr record, view.Get(key));
+  return Mvcc::Current{.record = std::move(record), .revision = view.applied_state().revision};
 }
 
 absl::StatusOr<etcdserverpb::RangeResponse> KvStore::Range(
     const etcdserverpb::RangeRequest& request, uint64_t bytes_max, ShouldContinue should_continue,
     View::Meter meter) const {
   const std::shared_ptr<const Mvcc> map = mvcc();
+  etcdserverpb::RangeResponse response;
   if (ReadsOneCurrentKey(request)) {
     ASSIGN_OR_RETURN(const Mvcc::Current current, map->GetCurrent(request.key()));
-    return AnswerCurrent(current, request, bytes_max);
+    response.mutable_header()->set_revision(current.revision);
+    RETURN_IF_ERROR(AnswerOneKey(current.record.get(), request, bytes_max, response));
+    return response;
   }
-  etcdserverpb::RangeResponse response;
   const KeyRange range = KeyRange::FromRequest(request.key(), request.range_end());
   ASSIGN_OR_RETURN(const View view, map->At(request.revision(), &range));
   response.mutable_header()->set_revision(view.applied_state().revision);

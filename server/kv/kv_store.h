@@ -77,9 +77,8 @@ class KvStore {
                                                     uint64_t bytes_max = kResponseBytesMax,
                                                     ShouldContinue should_continue = {},
                                                     View::Meter meter = {}) const;
-  // Serves a single-key read from memory without blocking, or returns nullopt if that's impossible.
-  std::optional<absl::StatusOr<etcdserverpb::RangeResponse>> RangeFromCache(
-      const etcdserverpb::RangeRequest& request, uint64_t bytes_max) const;
+  // Returns one key's record at `revision`, where 0 means the newest, and the newest revision.
+  absl::StatusOr<Mvcc::Current> Get(std::string_view key, Revision revision) const;
   // Returns the response of Range in pages with about `page_bytes` of key-values each.
   absl::StatusOr<std::unique_ptr<RangePages>> OpenRange(etcdserverpb::RangeRequest request,
                                                         uint64_t page_bytes,

@@ -242,12 +242,12 @@ void FillKeyValue(std::string_view key, const RecordView& record, mvccpb::KeyVal
 }
 
 absl::Status AnswerOneKey(const KeyRecord* record, const RangeRequest& request, uint64_t bytes_max,
-                          RangeResponse& response) {
+                          RangeResponse& response, std::string* encoded) {
   if (record == nullptr) return absl::OkStatus();
   response.set_count(1);
   const RecordView view = ViewOf(*record);
   if (request.count_only() || !MatchesFilters(request, view)) return absl::OkStatus();
-  return ResponseBuilder(request, bytes_max, response).Add(request.key(), view);
+  return ResponseBuilder(request, bytes_max, response, encoded).Add(request.key(), view);
 }
 
 absl::Status AnswerRange(const ReadSource& source, const RangeRequest& request, uint64_t bytes_max,

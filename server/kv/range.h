@@ -75,9 +75,11 @@ bool ReadsOneCurrentKey(const etcdserverpb::RangeRequest& request);
 absl::Status AnswerRange(const ReadSource& source, const etcdserverpb::RangeRequest& request,
                          uint64_t bytes_max, etcdserverpb::RangeResponse& response);
 
-// Acts like AnswerRange for a single key. `record` is null if the key does not exist.
+// Acts like AnswerRange for a single key. `record` is null if the key does not exist. If `encoded`
+// is given, the key-value is appended to it instead of to `response` (encode.h).
 absl::Status AnswerOneKey(const KeyRecord* record, const etcdserverpb::RangeRequest& request,
-                          uint64_t bytes_max, etcdserverpb::RangeResponse& response);
+                          uint64_t bytes_max, etcdserverpb::RangeResponse& response,
+                          std::string* encoded = nullptr);
 
 // MeasureRange returns lower bounds for the bytes that AnswerRange would return and the keys that
 // it would scan. It doesn't read large values, and stops once either count exceeds its limit in

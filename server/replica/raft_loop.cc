@@ -7,7 +7,7 @@ namespace {
 
 // Limits for one RunSomeAnswers call. They are small, because the call delays heartbeats and votes.
 constexpr absl::Duration kAnswerTimeMax = absl::Milliseconds(2);
-constexpr int kAnswersMax = 1024;
+constexpr size_t kAnswersMax = 1024;
 // The shortest delay of WakeUpAt. It prevents a busy loop if a timer fires early.
 constexpr absl::Duration kWakeUpDelayMin = absl::Milliseconds(1);
 
@@ -45,7 +45,7 @@ void RaftLoop::WakeUpAt(absl::Duration due) {
 
 void RaftLoop::OnApplied() {
   while (!parked_.empty() && parked_.begin()->first <= core_.applied()) {
-    answers_.push_back(std::move(parked_.begin()->second.answer));
+    Answer(/*requests=*/1, std::move(parked_.begin()->second.answer));
     parked_.erase(parked_.begin());
   }
 }
@@ -55,7 +55,7 @@ void RaftLoop::OnTick() {
   for (auto& [index, parked] : parked_) {
     if (parked.deadline > now) continue;
     COVER("replica.parked_answer_at_its_deadline");
-    answers_.push_back(std::move(parked.answer));
+    Answer(/*requests=*/1, std::move(parked.answer));
   }
   std::erase_if(parked_, [now](const auto& parked) { return parked.second.deadline <= now; });
 }
@@ -63,11 +63,11 @@ void RaftLoop::OnTick() {
 void RaftLoop::RunSomeAnswers() {
   if (answers_.empty()) return;
   const absl::Duration until = Now() + kAnswerTimeMax;
-  int answered = 0;
+  size_t answered = 0;
   do {
-    std::move(answers_.front())();
+    answered += answers_.front().first;
+    std::move(answers_.front().second)();
     answers_.pop_front();
-    ++answered;
   } while (!answers_.empty() && answered < kAnswersMax && Now() < until);
   answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
   if (!answers_.empty()) WakeUp();
@@ -75,7 +75,7 @@ void RaftLoop::RunSomeAnswers() {
 
 void RaftLoop::Close() {
   closed_ = true;
-  for (Loop::Task& answer : std::exchange(answers_, {})) std::move(answer)();
+  for (auto& [requests, answer] : std::exchange(answers_, {})) std::move(answer)();
   for (auto& [index, parked] : std::exchange(parked_, {})) std::move(parked.answer)();
 }
 

@@ -49,10 +49,14 @@ class ABSL_LOCKABLE RaftLoop {
   // Wakes the loop at `due` or earlier. After an earlier wake-up, call WakeUpAt again.
   void WakeUpAt(absl::Duration due);
 
+  // Queues a task that answers this many requests.
+  void Answer(size_t requests, Loop::Task task) {
+    answers_.emplace_back(requests, std::move(task));
+  }
   template <typename Result>
   void Answer(Completion<Result>& completion, Result result) {
     if (!completion) return;
-    answers_.emplace_back([waiting = std::move(completion), answer = std::move(result)]() mutable {
+    Answer(/*requests=*/1, [waiting = std::move(completion), answer = std::move(result)]() mutable {
       waiting.Answer(std::move(answer));
     });
   }
@@ -96,7 +100,7 @@ class ABSL_LOCKABLE RaftLoop {
   std::atomic<bool> answers_delayed_ = false;
   bool closed_ = false;
   absl::Duration wake_up_at_ = absl::InfiniteDuration();  // When the next timer of WakeUpAt fires.
-  std::deque<Loop::Task> answers_;
+  std::deque<std::pair<size_t, Loop::Task>> answers_;
   std::multimap<Index, Parked> parked_;
   const std::unique_ptr<Loop> loop_;
 };

@@ -2,11 +2,29 @@
 
 #include <algorithm>
 #include <iterator>
+#include <memory>
+#include <span>
 #include <utility>
 
+#include "absl/container/inlined_vector.h"
 #include "base/coverage.h"
 
 namespace kv {
+namespace {
+
+// Reads are answered in groups, so that the cache misses for their keys overlap.
+constexpr size_t kGroupReads = 32;
+
+void AnswerGroup(const StateMachine& machine, std::span<Reads::Read> reads, ReadResult result) {
+  absl::InlinedVector<std::string_view, kGroupReads> keys;
+  for (const Reads::Read& read : reads) {
+    if (!read.key.empty()) keys.push_back(read.key);
+  }
+  if (!keys.empty()) machine.Prefetch(keys);
+  for (Reads::Read& read : reads) read.completion.Answer(result);
+}
+
+}  // namespace
 
 Phases Reads::Round::PhasesUntil(absl::Duration now) const {
   const absl::Duration granted = std::min(granted_at, now);
@@ -56,7 +74,14 @@ void Reads::OnApplied() {
 
 void Reads::Succeed(Round& round) {
   const ReadResult result{.index = core_.applied(), .phases = round.PhasesUntil(loop_.Now())};
-  for (Read& read : round.reads) loop_.Answer(read.completion, result);
+  const auto reads = std::make_shared<std::vector<Read>>(std::move(round.reads));
+  for (size_t first = 0; first < reads->size(); first += kGroupReads) {
+    const auto group =
+        std::span(*reads).subspan(first, std::min(kGroupReads, reads->size() - first));
+    loop_.Answer(group.size(), [&machine = machine_, reads, group, result] {
+      AnswerGroup(machine, group, result);
+    });
+  }
 }
 
 void Reads::OnTick() {

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <map>
+#include <string_view>
 #include <vector>
 
 #include "server/replica/raft_loop.h"
@@ -18,11 +19,13 @@ class Reads {
   struct Read {
     absl::Duration deadline;
     Completion<ReadResult> completion;
-    bool awaits_apply = true;  // If false, the read succeeds as soon as the index is confirmed.
+    bool awaits_apply = true;   // If false, the read succeeds as soon as the index is confirmed.
+    std::string_view key = {};  // See Replica::Read.
   };
 
-  Reads(const ReplicaMetrics& metrics, RaftLoop& loop, raft::Core& core)
-      : metrics_(metrics), loop_(loop), core_(core) {}
+  Reads(const ReplicaMetrics& metrics, const StateMachine& machine, RaftLoop& loop,
+        raft::Core& core)
+      : metrics_(metrics), machine_(machine), loop_(loop), core_(core) {}
 
   void Add(Read read) { next_round_.reads.push_back(std::move(read)); }
   void StartRound();  // Starts one round for all reads that were added since the last round.
@@ -44,6 +47,7 @@ class Reads {
   void Succeed(Round& round);
 
   const ReplicaMetrics& metrics_;
+  const StateMachine& machine_;
   RaftLoop& loop_;
   raft::Core& core_;
   Round next_round_;

@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "proto/internal/peer.pb.h"
 #include "server/replica/health_stats_exchange.h"
+#include "server/replica/inbox.h"
 #include "server/replica/membership_changes.h"
 #include "server/replica/proposals.h"
 #include "server/replica/reads.h"
@@ -66,16 +67,36 @@ std::string_view Describe(ReplicaError error) {
   return "?";
 }
 
+struct Replica::Inboxes {
+  explicit Inboxes(Replica& replica)
+      : proposals(*replica.loop_,
+                  [&replica](Proposals::Proposal proposal) {
+                    replica.loop_->AssertCurrent();
+                    // During shutdown, Commit fails: dropping its proposal reports kStopped.
+                    if (replica.shutdown_ && !proposal.awaits_apply) return;
+                    replica.proposals_->Add(std::move(proposal));
+                  }),
+        reads(*replica.loop_, [&replica](Reads::Read read) {
+          replica.loop_->AssertCurrent();
+          if (!replica.shutdown_) replica.reads_->Add(std::move(read));
+        }) {}
+
+  Inbox<Proposals::Proposal> proposals;
+  Inbox<Reads::Read> reads;
+};
+
 Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::StoredState stored)
     : options_(WithRaftOptions(std::move(options))),
       self_(std::move(self)),
       parts_(std::move(parts)),
       core_(self_.member_id, options_.raft, std::move(stored), parts_.runtime->Random()),
       board_(std::make_shared<StatusBoard>(core_, parts_.runtime->Uptime())),
-      loop_(std::make_unique<RaftLoop>(*parts_.runtime, core_, [this] {
-        loop_->AssertCurrent();
-        AfterBatch();
-      })) {
+      loop_(std::make_unique<RaftLoop>(*parts_.runtime, core_,
+                                       [this] {
+                                         loop_->AssertCurrent();
+                                         AfterBatch();
+                                       })),
+      inboxes_(std::make_unique<Inboxes>(*this)) {
   // After a sync, the log loop itself sends the messages that were waiting for it, which saves a
   // hop through the raft loop.
   log_ = std::make_unique<LogWriter>(parts_, [this](std::vector<raft::Write> writes) {
@@ -90,7 +111,7 @@ Replica::Replica(LocalIdentity self, ReplicaOptions options, Parts parts, raft::
   peers_ = std::make_unique<PeerDirectory>(self_, *parts_.network, *loop_, core_);
   proposals_ =
       std::make_unique<Proposals>(options_, parts_, *loop_, core_, *peers_, *flusher_, *board_);
-  reads_ = std::make_unique<Reads>(parts_.metrics, *loop_, core_);
+  reads_ = std::make_unique<Reads>(parts_.metrics, *parts_.machine, *loop_, core_);
   changes_ = std::make_unique<MembershipChanges>(*parts_.machine, *loop_, core_, *peers_);
   const auto notify = [this] {
     loop_->AssertCurrent();
@@ -226,21 +247,17 @@ void Replica::Propose(std::string command, absl::Duration timeout, ProposalDone 
   // Dropping `proposal` calls `done` with its default result, kStopped.
   if (stopping_.load()) return;
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
-  const auto add = [this](Proposals::Proposal& admitted) {
-    loop_->Post([this, posted = std::move(admitted)]() mutable {
-      loop_->AssertCurrent();
-      proposals_->Add(std::move(posted));
-    });
-  };
-  if (parts_.machine->health() == raft::Health::kHealthy) return add(proposal);
+  if (parts_.machine->health() == raft::Health::kHealthy) {
+    return inboxes_->proposals.Add(std::move(proposal));
+  }
   // This member is corrupt, so dry-run the command and reject it if it reads corrupt data. If such
   // a command committed while no member is healthy, nobody could apply it or any later command.
   std::string command_copy = proposal.command;
   absl::Status can_apply = CheckApplies();
-  auto on_result = [add, waiting = std::move(proposal),
+  auto on_result = [this, waiting = std::move(proposal),
                     verdict = std::move(can_apply)](const absl::Status& dry_run) mutable {
     verdict.Update(dry_run);  // Keeps the first error.
-    if (verdict.ok()) return add(waiting);
+    if (verdict.ok()) return inboxes_->proposals.Add(std::move(waiting));
     waiting.completion.Answer({.error = ReplicaError::kNone, .reply = std::move(verdict)});
   };
   applier_->DryRun(std::move(command_copy), std::move(on_result));
@@ -253,11 +270,7 @@ void Replica::Commit(std::string command, absl::Duration timeout, ProposalDone d
                                .awaits_apply = false,
                                .completion = {std::move(done), {.error = ReplicaError::kStopped}}};
   if (!Proposals::Admit(proposal, inflight_proposals_, options_, parts_.metrics)) return;
-  loop_->Post([this, posted = std::move(proposal)]() mutable {
-    loop_->AssertCurrent();
-    // During shutdown, dropping the proposal calls `done` with kStopped.
-    if (!shutdown_) proposals_->Add(std::move(posted));
-  });
+  inboxes_->proposals.Add(std::move(proposal));
 }
 
 absl::Status Replica::CheckApplies() const {
@@ -269,21 +282,23 @@ absl::Status Replica::CheckApplies() const {
   return absl::OkStatus();
 }
 
-void Replica::Read(absl::Duration timeout, ReadDone done) {
-  BeginRead(timeout, /*awaits_apply=*/true, std::move(done));
+void Replica::Read(absl::Duration timeout, ReadDone done, std::string_view key) {
+  BeginRead(timeout, /*awaits_apply=*/true, std::move(done), key);
 }
 
 void Replica::ConfirmLeadership(absl::Duration timeout, ReadDone done) {
   // The caller normally combines the local state with the committed entries. A stalled state
   // machine may have lost data, so in that case wait for the apply loop, as Read does.
   const bool awaits_apply = parts_.machine->health() == raft::Health::kStalled;
-  BeginRead(timeout, awaits_apply, std::move(done));
+  BeginRead(timeout, awaits_apply, std::move(done), /*key=*/{});
 }
 
-void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done) {
+void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done,
+                        std::string_view key) {
   Reads::Read read{.deadline = loop_->Now() + timeout,
                    .completion = {std::move(done), {.error = ReplicaError::kStopped}},
-                   .awaits_apply = awaits_apply};
+                   .awaits_apply = awaits_apply,
+                   .key = key};
   // Dropping `read` calls `done` with its default result, kStopped.
   if (stopping_.load()) return;
   if (inflight_reads_.requests.load(std::memory_order_relaxed) >= kReadsMax) {
@@ -291,10 +306,7 @@ void Replica::BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done
     return read.completion.Answer({.error = ReplicaError::kOverloaded});
   }
   read.completion.CountIn(&inflight_reads_, 0);
-  loop_->Post([this, admitted = std::move(read)]() mutable {
-    loop_->AssertCurrent();
-    if (!shutdown_) reads_->Add(std::move(admitted));
-  });
+  inboxes_->reads.Add(std::move(read));
 }
 
 void Replica::ChangeMembers(raft::MemberChange change, absl::Duration timeout, MembersDone done) {

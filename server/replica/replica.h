@@ -80,7 +80,8 @@ class Replica {
 
   // A linearizable read barrier: calls `done` when this member has applied every write that any
   // member acknowledged before Read was called.
-  void Read(absl::Duration timeout, ReadDone done);
+  // `key` is the key that `done` will read, if any, and must be valid until then.
+  void Read(absl::Duration timeout, ReadDone done, std::string_view key = {});
 
   // Commit and ConfirmLeadership let a leader make progress while its apply loop is busy.
 
@@ -202,7 +203,7 @@ class Replica {
 #undef KV_RAFT_LOOP
 
   // Any thread may call these functions.
-  void BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done);
+  void BeginRead(absl::Duration timeout, bool awaits_apply, ReadDone done, std::string_view key);
   void RequestChange(raft::MemberChange change, std::optional<MemberId> transfer_to,
                      absl::Duration timeout, MembersDone done);
   void Send(std::vector<raft::Envelope> envelopes);
@@ -237,6 +238,8 @@ class Replica {
   LoopProgress apply_progress_;               // The last applied index.
   const std::shared_ptr<StatusBoard> board_;  // The network may read it after the replica is gone.
   const std::unique_ptr<RaftLoop> loop_;
+  struct Inboxes;
+  std::unique_ptr<Inboxes> inboxes_;
   std::unique_ptr<LogWriter> log_;
   std::unique_ptr<Applier> applier_;
 

@@ -138,6 +138,8 @@ class ReadScheduler {
       return result.ok() ? result->ByteSizeLong() : 0;
     } else if constexpr (requires { result->bytes.size(); }) {
       return result.ok() ? result->bytes.size() : 0;
+    } else if constexpr (requires { result->response_bytes(); }) {
+      return result.ok() ? result->response_bytes() : 0;
     } else {
       return 0;
     }

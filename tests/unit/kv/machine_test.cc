@@ -671,14 +671,13 @@ TEST_CASE("RangeAtOnce answers only from memory") {
   REQUIRE(fixture.machine().Flush().ok());
   fixture.Close();
   fixture.Open();
-  CHECK_FALSE(fixture.store().RangeFromCache(get, 10'000));
+  const auto cached = [&] { return fixture.store().mvcc()->FindCurrent("k"); };
+  CHECK_FALSE(cached());
   CHECK(fixture.store().Range(get)->kvs(0).value() == large);
-  REQUIRE(fixture.store().RangeFromCache(get, 10'000));  // From then on, also after a put.
+  REQUIRE(cached());  // From then on, also after a put.
   fixture.Do(PUT, PutOf("k", large + "w"));
-  REQUIRE(fixture.store().RangeFromCache(get, 10'000));
-  CHECK(fixture.store().RangeFromCache(get, 10'000)->value().kvs(0).value() == large + "w");
-  get.set_range_end("l");
-  CHECK_FALSE(fixture.store().RangeFromCache(get, 10'000));
+  REQUIRE(cached());
+  CHECK(cached()->record->value == large + "w");
 }
 
 TEST_CASE("callers that wait for a compaction get an error when the machine is destroyed") {

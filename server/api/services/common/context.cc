@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "proto/error_details.h"
 #include "proto/etcd/rpc.pb.h"
+#include "proto/internal/wire_writer.h"
 #include "server/kv/kv_store.h"
 #include "server/replica/forward.h"
 
@@ -107,21 +108,40 @@ void ServiceContext::FillCurrentHeader(etcdserverpb::ResponseHeader* header) con
 
 std::string ServiceContext::WithHeader(std::string response) const {
   // Replace the encoded header without parsing the rest of the reply. The header is field 1, and
-  // its length fits into one byte, because the state machine sets only the revision.
+  // the state machine sets only its revision: a tag and a varint.
   constexpr char kHeaderTag = 0x0a;
-  etcdserverpb::ResponseHeader header;
+  uint64_t revision = 0;
   size_t header_bytes = 0;
   if (response.size() >= 2 && response[0] == kHeaderTag) {
-    header_bytes = 2 + static_cast<unsigned char>(response[1]);
-    KV_CHECK(header_bytes < 2 + 128 && header_bytes <= response.size(),
+    const int length = static_cast<unsigned char>(response[1]);
+    header_bytes = 2 + static_cast<size_t>(length);
+    KV_CHECK(header_bytes <= response.size(), "state machine reply has an invalid header");
+    google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(response.data() + 2),
+                                              length);
+    const uint32_t tag = wire::Format::MakeTag(etcdserverpb::ResponseHeader::kRevisionFieldNumber,
+                                               wire::Format::WIRETYPE_VARINT);
+    KV_CHECK(length == 0 || (in.ExpectTag(tag) && in.ReadVarint64(&revision) &&
+                             in.CurrentPosition() == length),
              "state machine reply has an invalid header");
-    KV_CHECK(header.ParseFromArray(response.data() + 2, static_cast<int>(header_bytes - 2)));
   }
-  FillHeader(&header);
-  std::string filled{kHeaderTag, static_cast<char>(header.ByteSizeLong())};
-  KV_CHECK(header.AppendToString(&filled));
+  std::string filled;
+  AppendHeader(filled, static_cast<Revision>(revision));
+  if (header_bytes == response.size()) return filled;
   response.replace(0, header_bytes, filled);
   return response;
+}
+
+void ServiceContext::AppendHeader(std::string& response, Revision revision) const {
+  using Header = etcdserverpb::ResponseHeader;
+  const auto write_header = [this, revision, term = replica_.term()](auto& out) {
+    wire::WriteInteger(out, Header::kClusterIdFieldNumber, replica_.cluster_id());
+    wire::WriteInteger(out, Header::kMemberIdFieldNumber, replica_.id());
+    wire::WriteInteger(out, Header::kRevisionFieldNumber, revision);
+    wire::WriteInteger(out, Header::kRaftTermFieldNumber, term);
+  };
+  wire::Append(response, [&](auto& out) {
+    wire::WriteMessage(out, etcdserverpb::RangeResponse::kHeaderFieldNumber, write_header);
+  });
 }
 
 void ServiceContext::Submit(const Call& call, std::string command, Replica::ProposalDone done) {
@@ -168,16 +188,6 @@ void ServiceContext::WithTicket(
         });
   };
   throttle.Acquire(call, cost, std::move(begin));
-}
-
-void ServiceContext::Read(const Call& call, Then then) const {
-  if (absl::Status applies = replica_.CheckApplies(); !applies.ok())
-    return std::move(then)(applies);
-  replica_.Read(TimeoutFor(call),
-                [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
-                  if (phases != nullptr) phases->Add(result.phases);
-                  std::move(then)(ToStatus(result.error));
-                });
 }
 
 Task<> ServiceContext::ReadIndex(const Call& call, Need need) const {

@@ -56,6 +56,8 @@ class ServiceContext {
   void FillCurrentHeader(etcdserverpb::ResponseHeader* header) const;
   // Applies FillHeader to an encoded state machine reply, whose first field must be the header.
   std::string WithHeader(std::string response) const;
+  // Appends the field `header`, which is the same in all of etcd's responses.
+  void AppendHeader(std::string& response, Revision revision) const;
 
   // The size limit of a response that is not built in pages. It is half the usual limit, because
   // such a response is in memory twice: parsed and encoded.
@@ -65,7 +67,7 @@ class ServiceContext {
   // reply. Under heavy write load the command is queued first, at most until the client's deadline.
   template <typename Response>
   void Propose(const Call& call, std::string command, Done<Encoded<Response>> done) {
-    Submit(call, WithPrincipal(command, call.principal), Respond(call, std::move(done)));
+    Submit(call, WithPrincipal(std::move(command), call.principal), Respond(call, std::move(done)));
   }
 
   template <typename Response>
@@ -80,16 +82,26 @@ class ServiceContext {
                         Done<Encoded<Response>> done) {
     if (cost == 0) return Propose(call, std::move(command), std::move(done));
     WithTicket(throttle, call, cost, Respond(call, std::move(done)),
-               [this, command = WithPrincipal(command, call.principal)](
+               [this, command = WithPrincipal(std::move(command), call.principal)](
                    const Call& later, Replica::ProposalDone respond) mutable {
                  Submit(later, std::move(command), std::move(respond));
                });
   }
 
   // The barrier for a linearizable read. Calls `then` on any thread, with OK once this member has
-  // applied up to the read index, or with an etcd error.
+  // applied up to the read index, or with an etcd error. For `key`, see Replica::Read.
   using Then = absl::AnyInvocable<void(absl::Status) &&>;
-  void Read(const Call& call, Then then) const;
+  template <typename Function>  // A template, so that a small function needs no allocation.
+  void Read(const Call& call, Function then, std::string_view key = {}) const {
+    if (absl::Status applies = replica_.CheckApplies(); !applies.ok()) {
+      return std::move(then)(std::move(applies));
+    }
+    auto done = [phases = call.phases, then = std::move(then)](ReadResult result) mutable {
+      if (phases != nullptr) phases->Add(result.phases);
+      std::move(then)(ToStatus(result.error));
+    };
+    replica_.Read(TimeoutFor(call), std::move(done), key);
+  }
   // The coroutine version of Read. It also re-authenticates the caller, who may have been accepted
   // against stale auth state. Methods that require the root role pass Need::kRoot.
   Task<> ReadIndex(const Call& call, Need need = Need::kAuthenticated) const;

@@ -47,7 +47,7 @@ using etcdserverpb::TxnResponse;
 
 // The size limit for reads that are served inline, bypassing the ReadScheduler.
 constexpr uint64_t kInlineReadBytesMax = uint64_t{64} << 10;
-constexpr uint64_t kBurstInlineReadBytesMax = uint64_t{4} << 10;  // The same limit under load.
+constexpr uint64_t kBurstInlineReadBytesMax = uint64_t{4} << 10;  // The same limit in a burst.
 constexpr size_t kParsedOpBytes = 200;  // The estimated memory of a parsed operation.
 constexpr uint64_t kPageBytes = uint64_t{1} << 20;
 
@@ -140,76 +140,136 @@ absl::StatusOr<Encoded<TxnResponse>> ReadFromDisk(const KvService::Parts& parts,
                  response_bytes_max, should_continue);
 }
 
-// `Result` is the encoded response, or a RangeResponse for KvService::ReadKey.
-template <typename Result, typename Request>
-absl::StatusOr<Result> ReadResultFromDisk(const KvService::Parts& parts, const Request& request,
-                                          [[maybe_unused]] size_t response_bytes_max,
-                                          const ShouldContinue& should_continue) {
-  if constexpr (std::is_same_v<Result, RangeResponse>) {
-    return parts.store.Range(request, parts.context.UnpagedBytesMax(), should_continue,
-                             MeterOf(should_continue));
-  } else {
-    return ReadFromDisk(parts, request, response_bytes_max, should_continue);
-  }
+absl::StatusOr<KeyRead> ReadKeyFromDisk(const KvService::Parts& parts,
+                                        const RangeRequest& request) {
+  ASSIGN_OR_RETURN(Mvcc::Current current, parts.store.Get(request.key(), request.revision()));
+  KeyRead read{request.key(), std::move(current.record), current.revision};
+  const size_t bytes_max = parts.context.UnpagedBytesMax();
+  if (request.keys_only() || read.response_bytes() + kKeyValueFrameBytes <= bytes_max) return read;
+  return TooLargeError(bytes_max);
 }
 
-// Whether the client memory budget has room for the response to a single-key read.
-bool HasRoomFor(const std::weak_ptr<CallMemory>& memory, const RangeResponse& response) {
-  const size_t bytes = response.kvs().empty() ? 0 : response.kvs(0).value().size();
-  return bytes <= kBurstInlineReadBytesMax || HeldMemory(memory).MayRespond(bytes);
-}
-
-// Serves a read. A linearizable read first waits for a read index, and might then continue on the
-// raft loop, so only small cached results are served inline; other reads go to the ReadScheduler.
-// Permissions are checked before a disk read, and again after it to catch a revocation.
-//
-// When one read index releases a burst of reads, the inline size limit drops to protect the loop.
+// A read, from its validation to its response. A linearizable read first waits for a read index,
+// and might then continue on the raft loop, so only small cached results are served inline; other
+// reads go to the ReadScheduler. Permissions are checked before a disk read, and again after it to
+// catch a revocation.
 template <typename Request, typename Result>
-void Answer(const KvService::Parts& parts, const Call& call, bool serializable, Request request,
-            Done<Result> done) {
-  auto answer = [=, &parts, read_request = ReadScheduler::Long(call), principal = call.principal,
-                 bytes_max = call.response_bytes_max, request = std::move(request),
-                 done = std::move(done)](absl::Status status) mutable {
-    if (!status.ok()) return std::move(done)(std::move(status));
-    std::optional<absl::StatusOr<RangeResponse>> cached;
-    if constexpr (std::is_same_v<Request, RangeRequest>) {
-      // It is a burst if earlier linearizable reads are still queued on the raft loop.
-      const bool burst = !serializable && parts.replica.answers_delayed();
-      cached = parts.store.RangeFromCache(request,
-                                          burst ? kBurstInlineReadBytesMax : kInlineReadBytesMax);
-      if (cached && cached->ok() && !HasRoomFor(read_request.memory, **cached)) cached.reset();
+class PendingRead {
+ public:
+  PendingRead(const KvService::Parts& parts, const Call& call, bool serializable, Request&& request,
+              Done<Result>&& done)
+      : parts_(parts),
+        scheduling_(ReadScheduler::Long(call)),
+        principal_(call.principal),
+        response_bytes_max_(call.response_bytes_max),
+        serializable_(serializable),
+        request_(std::move(request)),
+        done_(std::move(done)) {}
+
+  static void Start(const KvService::Parts& parts, const Call& call, bool serializable,
+                    Request&& request, Done<Result>&& done) {
+    auto read = std::make_unique<PendingRead>(parts, call, serializable, std::move(request),
+                                              std::move(done));
+    if (serializable) return Serve(std::move(read), absl::OkStatus());
+    std::string_view key;
+    if constexpr (kIsRange) key = read->request_.key();
+    parts.context.Read(
+        call,
+        [read = std::move(read)](absl::Status status) mutable {
+          Serve(std::move(read), std::move(status));
+        },
+        key);
+  }
+
+ private:
+  static constexpr bool kIsRange = std::is_same_v<Request, RangeRequest>;
+
+  static void Serve(std::unique_ptr<PendingRead> self, absl::Status status) {
+    PendingRead& read = *self;
+    std::optional<Mvcc::Current> cached;
+    if constexpr (kIsRange) {
+      if (status.ok()) cached = read.FindSmallCached();
     }
-    status = parts.context.PermissionsOf(principal).Check(request);
-    if (!status.ok()) return std::move(done)(std::move(status));
-    if (cached && cached->ok()) {
-      if constexpr (std::is_same_v<Result, RangeResponse>) {
-        return std::move(done)(*std::move(cached));
-      } else if constexpr (std::is_same_v<Request, RangeRequest>) {
-        return std::move(done)(EncodeResponse(parts.context, *std::move(cached)));
-      }
+    if (status.ok()) status = read.CheckPermissions();
+    if (!status.ok()) return std::move(read.done_)(std::move(status));
+    if constexpr (kIsRange) {
+      if (cached) return std::move(read.done_)(read.ResultOf(*std::move(cached)));
     }
-    if (IsPointRead(request)) read_request.kind = ReadScheduler::Kind::kPoint;
-    auto read = [&parts, bytes_max, principal = std::move(principal), request = std::move(request)](
-                    const ShouldContinue& should_continue) -> absl::StatusOr<Result> {
-      auto response = ReadResultFromDisk<Result>(parts, request, bytes_max, should_continue);
-      RETURN_IF_ERROR(parts.context.PermissionsOf(principal).Check(request));
-      return response;
+    if (IsPointRead(read.request_)) read.scheduling_.kind = ReadScheduler::Kind::kPoint;
+    auto run =
+        [self = std::move(self)](const ShouldContinue& should_continue) -> absl::StatusOr<Result> {
+      absl::StatusOr<Result> result = self->ResultFromDisk(should_continue);
+      RETURN_IF_ERROR(self->CheckPermissions());
+      return result;
     };
-    parts.reads.Run(std::move(read_request), std::move(read), std::move(done));
-  };
-  if (serializable) return answer(absl::OkStatus());
-  parts.context.Read(call, std::move(answer));
-}
+    read.parts_.reads.Run(std::move(read.scheduling_), std::move(run), std::move(read.done_));
+  }
+
+  absl::Status CheckPermissions() const {
+    return parts_.context.PermissionsOf(principal_).Check(request_);
+  }
+
+  size_t ValueBytes(const Mvcc::Current& current) const {
+    const bool has_value = current.record && !request_.keys_only() && !request_.count_only();
+    return has_value ? current.record->value.size() : 0;
+  }
+
+  // Returns the key's record if it is in memory and may be sent now.
+  std::optional<Mvcc::Current> FindSmallCached() const {
+    if (!ReadsOneCurrentKey(request_)) return std::nullopt;
+    std::optional<Mvcc::Current> current = parts_.store.mvcc()->FindCurrent(request_.key());
+    const size_t bytes = current ? request_.key().size() + ValueBytes(*current) : 0;
+    if (bytes <= kBurstInlineReadBytesMax) return current;
+    // It is a burst if earlier linearizable reads are still queued on the raft loop.
+    const bool burst = !serializable_ && parts_.replica.answers_delayed();
+    const bool fits =
+        !burst && bytes <= kInlineReadBytesMax && HeldMemory(scheduling_.memory).MayRespond(bytes);
+    return fits ? std::move(current) : std::nullopt;
+  }
+
+  absl::StatusOr<Result> ResultOf(Mvcc::Current current) {
+    if constexpr (std::is_same_v<Result, KeyRead>) {
+      return KeyRead{std::move(*request_.mutable_key()), std::move(current.record),
+                     current.revision};
+    } else {
+      Result encoded;
+      encoded.bytes.reserve(request_.key().size() + ValueBytes(current) + 2 * kKeyValueFrameBytes);
+      parts_.context.AppendHeader(encoded.bytes, current.revision);
+      RangeResponse rest;
+      RETURN_IF_ERROR(
+          AnswerOneKey(current.record.get(), request_, kResponseBytesMax, rest, &encoded.bytes));
+      KV_CHECK(rest.AppendToString(&encoded.bytes));
+      return encoded;
+    }
+  }
+
+  absl::StatusOr<Result> ResultFromDisk(const ShouldContinue& should_continue) const {
+    if constexpr (std::is_same_v<Result, KeyRead>) {
+      return ReadKeyFromDisk(parts_, request_);
+    } else {
+      return ReadFromDisk(parts_, request_, response_bytes_max_, should_continue);
+    }
+  }
+
+  const KvService::Parts& parts_;
+  ReadScheduler::Request scheduling_;
+  const Principal principal_;
+  const size_t response_bytes_max_;
+  const bool serializable_;
+  Request request_;
+  Done<Result> done_;
+};
 
 template <typename Result>
-void CheckAndAnswer(const KvService::Parts& parts, const Call& call, RangeRequest request,
-                    Done<Result> done) {
-  const bool rejected = !request.serializable() && parts.context.learner();
+void CheckAndAnswer(const KvService::Parts& parts, const Call& call, RangeRequest&& request,
+                    Done<Result>&& done) {
+  const bool serializable = request.serializable();
+  const bool rejected = !serializable && parts.context.learner();
   absl::Status status = rejected ? ToStatus(Error::kNotSupportedForLearner) : CheckRange(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   parts.metrics.CountRange();
-  const bool serializable = request.serializable();
-  Answer(parts, call, serializable, std::move(request), std::move(done));
+  PendingRead<RangeRequest, Result>::Start(parts, call, serializable, std::move(request),
+                                           std::move(done));
 }
 
 // Asks all members how much memory they can spare for a large deletion. Returns the smallest
@@ -238,12 +298,12 @@ WriteAdmission<Request> AdmissionOf(const KvService::Parts& parts, const Call& c
 }
 
 template <typename Request>
-std::string EncodeWrite(Received<Request> request, const AdmittedWrite& admitted,
+std::string EncodeWrite(const Received<Request>& request, const AdmittedWrite& admitted,
                         const WriteMode& mode) {
   auto kind = kvd::internal::DELETE_RANGE;
   if constexpr (std::is_same_v<Request, PutRequest>) kind = kvd::internal::PUT;
   if constexpr (std::is_same_v<Request, TxnRequest>) kind = kvd::internal::TXN;
-  std::string command = EncodeCommand(kind, std::move(request.bytes));
+  std::string command = EncodeCommand(kind, request.bytes);
   command += admitted.rate_charges;
   // Members assume that a command whose version supports TTLs also has work limits, so always add
   // them to one. Each suffix sets min_version and the last value wins, so the newest comes last.
@@ -300,7 +360,7 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
   call.timeout -= parts.runtime.Uptime() - began;
   if (call.timeout <= absl::ZeroDuration()) co_return ToStatus(Error::kTimeout);
   co_return co_await Await<absl::StatusOr<Encoded<Response>>>([&](Done<Encoded<Response>> done) {
-    std::string command = EncodeWrite(std::move(request), admitted, mode);
+    std::string command = EncodeWrite(std::exchange(request, {}), admitted, mode);
     parts.context.ProposeThrottled(throttle, call, admitted.cost, std::move(command),
                                    std::move(done));
   });
@@ -308,7 +368,7 @@ Task<Encoded<Response>> DryRunThenPropose(const KvService::Parts& parts, Throttl
 
 template <typename Request, typename Response>
 void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call& call,
-                  Received<Request> request, WriteMode mode, Done<Encoded<Response>> done) {
+                  Received<Request>&& request, WriteMode&& mode, Done<Encoded<Response>>&& done) {
   const std::shared_ptr<const Quotas> quotas = parts.store.quotas();
   if (quotas != nullptr) {
     done = [&parts, principal = call.principal,
@@ -321,7 +381,7 @@ void ProposeWrite(const KvService::Parts& parts, Throttle& throttle, const Call&
   // Propose the write at once if it can be admitted without a dry run.
   if (const auto admitted =
           AdmissionOf(parts, call, request.message, mode).AdmitFast(quotas.get(), throttle)) {
-    std::string command = EncodeWrite(std::move(request), *admitted, mode);
+    std::string command = EncodeWrite(request, *admitted, mode);
     return parts.context.ProposeThrottled(throttle, call, admitted->cost, std::move(command),
                                           std::move(done));
   }
@@ -386,7 +446,7 @@ void KvService::Range(const Call& call, RangeRequest request, Done<Encoded<Range
   CheckAndAnswer(parts_, call, std::move(request), std::move(done));
 }
 
-void KvService::ReadKey(const Call& call, RangeRequest request, Done<RangeResponse> done) {
+void KvService::ReadKey(const Call& call, RangeRequest request, Done<KeyRead> done) {
   CheckAndAnswer(parts_, call, std::move(request), std::move(done));
 }
 
@@ -475,7 +535,8 @@ void KvService::Write(const Call& call, Received<TxnRequest> request, WriteMode 
   }
   if (only_reads) {
     const bool serializable = IsSerializableTxn(request.message);
-    return Answer(parts_, call, serializable, std::move(request.message), std::move(done));
+    return PendingRead<TxnRequest, Encoded<TxnResponse>>::Start(
+        parts_, call, serializable, std::move(request.message), std::move(done));
   }
   ProposeWrite(parts_, throttle_, call, std::move(request), std::move(mode), std::move(done));
 }
@@ -494,7 +555,7 @@ void KvService::Compact(const Call& call, Received<CompactionRequest> request,
       backend.AwaitCompacted(revision, std::bind_front(&CompactionWait::End, wait));
     };
   }
-  parts_.context.Propose(call, EncodeCommand(kvd::internal::COMPACT, std::move(request.bytes)),
+  parts_.context.Propose(call, EncodeCommand(kvd::internal::COMPACT, request.bytes),
                          std::move(done));
 }
 

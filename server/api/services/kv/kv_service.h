@@ -14,6 +14,7 @@
 #include "server/api/rpc/call.h"
 #include "server/api/services/common/context.h"
 #include "server/api/services/common/waiting_calls.h"
+#include "storage/mvcc/key_record.h"
 
 namespace kv::api {
 
@@ -22,6 +23,15 @@ struct WriteMode {
   bool ttl_puts = false;    // The `lease` of each put is a TTL in seconds (0 for none).
   bool needs_log = false;   // A dry run can't produce the reply, which is a WriteResult.
   std::string fields = {};  // Encoded fields of the Command that need cluster version 5.
+};
+
+// The result of KvService::ReadKey.
+struct KeyRead {
+  std::string key;
+  KeyRecordPtr record;    // Null if the key does not exist.
+  Revision revision = 0;  // The newest revision at the time of the read.
+
+  size_t response_bytes() const { return key.size() + (record ? record->value.size() : 0); }
 };
 
 class KvService {
@@ -39,10 +49,8 @@ class KvService {
 
   void Range(const Call& call, etcdserverpb::RangeRequest request,
              Done<Encoded<etcdserverpb::RangeResponse>> done);
-  // Like Range for a single key, but leaves the response unencoded, which saves two copies for a
-  // caller that converts it. The header has only the revision.
-  void ReadKey(const Call& call, etcdserverpb::RangeRequest request,
-               Done<etcdserverpb::RangeResponse> done);
+  // Like Range for a single key and without filters, for a caller that encodes its own response.
+  void ReadKey(const Call& call, etcdserverpb::RangeRequest request, Done<KeyRead> done);
   void Put(const Call& call, Received<etcdserverpb::PutRequest> request,
            Done<Encoded<etcdserverpb::PutResponse>> done);
   void DeleteRange(const Call& call, Received<etcdserverpb::DeleteRangeRequest> request,

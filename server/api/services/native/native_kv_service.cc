@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "base/text.h"
 #include "proto/error_details.h"
+#include "proto/internal/wire_writer.h"
 #include "server/api/services/common/responses.h"
 #include "server/api/services/kv/page_stream.h"
 #include "server/api/services/native/native_errors.h"
@@ -33,6 +34,24 @@ void MoveToPair(mvccpb::KeyValue& from, v1::Pair& pair) {
   pair.set_mod_revision(from.mod_revision());
   pair.set_version(from.version());
   pair.set_expires(from.lease() != 0);
+}
+
+Encoded<v1::GetResponse> EncodeGetResponse(const KeyRead& read, uint64_t cluster_id) {
+  const auto write_pair = [&read, &record = *read.record](auto& out) {
+    wire::WriteBytes(out, v1::Pair::kKeyFieldNumber, read.key);
+    wire::WriteBytes(out, v1::Pair::kValueFieldNumber, record.value);
+    wire::WriteInteger(out, v1::Pair::kCreateRevisionFieldNumber, record.create);
+    wire::WriteInteger(out, v1::Pair::kModRevisionFieldNumber, record.mod);
+    wire::WriteInteger(out, v1::Pair::kVersionFieldNumber, record.version);
+    wire::WritePresentInteger(out, v1::Pair::kExpiresFieldNumber, record.lease != 0);
+  };
+  Encoded<v1::GetResponse> response;
+  wire::Append(response.bytes, [&](auto& out) {
+    wire::WriteMessage(out, v1::GetResponse::kPairFieldNumber, write_pair);
+    wire::WriteInteger(out, v1::GetResponse::kRevisionFieldNumber, read.revision);
+    wire::WriteInteger(out, v1::GetResponse::kClusterIdFieldNumber, cluster_id);
+  });
+  return response;
 }
 
 // An empty `first` or `end` leaves that side unbounded.
@@ -122,7 +141,8 @@ absl::Status NativeKvService::CheckRead(const Request& request) const {
   return request.allow_stale() ? absl::OkStatus() : native_.CheckServes();
 }
 
-void NativeKvService::Get(const Call& call, v1::GetRequest request, Done<v1::GetResponse> done) {
+void NativeKvService::Get(const Call& call, v1::GetRequest request,
+                          Done<Encoded<v1::GetResponse>> done) {
   absl::Status status = CheckRead(request);
   if (!status.ok()) return std::move(done)(std::move(status));
   RangeRequest range;
@@ -130,17 +150,12 @@ void NativeKvService::Get(const Call& call, v1::GetRequest request, Done<v1::Get
   range.set_revision(request.revision());
   range.set_serializable(request.allow_stale());
   const Revision requested = request.revision();
-  const auto respond = [this, requested](RangeResponse read) -> absl::StatusOr<v1::GetResponse> {
-    if (read.kvs().empty()) {
-      return KeyNotFoundAt(requested != 0 ? requested : read.header().revision());
-    }
-    v1::GetResponse response;
-    response.set_cluster_id(native_.cluster_id());
-    response.set_revision(read.header().revision());
-    MoveToPair(*read.mutable_kvs(0), *response.mutable_pair());
-    return response;
+  const auto respond =
+      [this, requested](const KeyRead& read) -> absl::StatusOr<Encoded<v1::GetResponse>> {
+    if (read.record == nullptr) return KeyNotFoundAt(requested != 0 ? requested : read.revision);
+    return EncodeGetResponse(read, native_.cluster_id());
   };
-  parts_.kv.ReadKey(call, std::move(range), Mapped<RangeResponse>(std::move(done), respond));
+  parts_.kv.ReadKey(call, std::move(range), Mapped<KeyRead>(std::move(done), respond));
 }
 
 void NativeKvService::BatchGet(const Call& call, v1::BatchGetRequest request,
@@ -175,22 +190,20 @@ Task<v1::GetTtlResponse> NativeKvService::GetTtl(const Call& call, v1::GetTtlReq
   RangeRequest range;
   range.set_key(request.key());
   range.set_keys_only(true);
-  // As in etcd, a keys_only read returns the lease only if it is sorted by value.
-  range.set_sort_target(RangeRequest::VALUE);
   v1::GetTtlResponse response;
   etcdserverpb::LeaseTimeToLiveRequest query;
   Revision created = 0;  // The key's create_revision in the last iteration.
   // Read the key, then ask for the TTL of its lease. If the lease has ended in between, the key
   // might have been deleted or overwritten, so start over.
   while (true) {
-    const absl::StatusOr<RangeResponse> read = co_await Await<absl::StatusOr<RangeResponse>>(
+    const absl::StatusOr<KeyRead> read = co_await Await<absl::StatusOr<KeyRead>>(
         [&](auto done) { parts_.kv.ReadKey(call, range, std::move(done)); });
     CO_RETURN_IF_ERROR(read.status());
-    if (read->kvs().empty()) co_return KeyNotFoundAt(read->header().revision());
+    if (read->record == nullptr) co_return KeyNotFoundAt(read->revision);
     response.set_cluster_id(native_.cluster_id());
-    const int64_t lease = read->kvs(0).lease();
+    const int64_t lease = read->record->lease;
     if (lease == 0) co_return response;
-    const Revision created_before = std::exchange(created, read->kvs(0).create_revision());
+    const Revision created_before = std::exchange(created, read->record->create);
     if (lease == query.id()) {
       // The key was deleted during the call and created again, with a lease that reuses the ID.
       if (created != created_before) co_return KeyNotFoundAt(created - 1);

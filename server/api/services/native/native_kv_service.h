@@ -33,7 +33,7 @@ class NativeKvService {
   RpcMethod WithNativeErrors(const Method& rule, RpcMethod method) const;
 
  private:
-  void Get(const Call& call, kvd::v1::GetRequest request, Done<kvd::v1::GetResponse> done);
+  void Get(const Call& call, kvd::v1::GetRequest request, Done<Encoded<kvd::v1::GetResponse>> done);
   void BatchGet(const Call& call, kvd::v1::BatchGetRequest request,
                 Done<kvd::v1::BatchGetResponse> done);
   Task<kvd::v1::GetTtlResponse> GetTtl(const Call& call, kvd::v1::GetTtlRequest request);

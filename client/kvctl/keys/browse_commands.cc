@@ -45,7 +45,12 @@ Outcome ShowTree(const TreeArguments& arguments) {
   const std::string root = tree.RemoveLeadingSlash() ? prefix + '/' : prefix;
   Print(WantsJson(arguments) ? TreeJson(tree, root, arguments.sizes)
                              : TreeText(tree, root, arguments.sizes));
-  if (tree.cut()) {
+  if (tree.omits_top_level_names()) {
+    Warn(
+        fmt::format("the top level has more than {0} names, so only the first {0} are shown; use a "
+                    "longer prefix",
+                    kTreeLinesMax));
+  } else if (tree.cut()) {
     Warn(fmt::format(
         "the tree has more than {} lines, so only depth {} is shown; use a longer prefix "
         "or --depth",

@@ -13,20 +13,6 @@ namespace {
 
 using Node = Tree::Node;
 
-size_t DepthOf(const Node& node) {
-  size_t deepest = 0;
-  for (const auto& [name, child] : node.children) deepest = std::max(deepest, 1 + DepthOf(child));
-  return deepest;
-}
-
-// Removes all nodes more than `depth` levels below `node`. Returns how many descendants remain.
-size_t Prune(Node& node, size_t depth) {
-  if (depth == 0) node.children.clear();
-  size_t lines = node.children.size();
-  for (auto& [name, child] : node.children) lines += Prune(child, depth - 1);
-  return lines;
-}
-
 // Returns how many keys under `node` are not covered by its children, because the tree ran out of
 // room for more. Returns 0 for a leaf, whose own line accounts for all its keys.
 int64_t KeysNotShown(const Node& node) {
@@ -43,14 +29,17 @@ std::string TreeLine(std::string_view name, const Node& node, bool sizes) {
   return line + "\n";
 }
 
-void AppendChildren(const Node& node, const std::string& margin, bool sizes, std::string& out) {
+void AppendChildren(const Node& node, std::string& margin, bool sizes, std::string& out) {
   const int64_t not_shown = KeysNotShown(node);
   size_t remaining = node.children.size();
   for (const auto& [name, child] : node.children) {
     --remaining;
     const bool last = remaining == 0 && not_shown == 0;
     out += margin + (last ? "└── " : "├── ") + TreeLine(name, child, sizes);
-    AppendChildren(child, margin + (last ? "    " : "│   "), sizes, out);
+    const size_t margin_size = margin.size();
+    margin += last ? "    " : "│   ";
+    AppendChildren(child, margin, sizes, out);
+    margin.resize(margin_size);
   }
   if (not_shown > 0) out += margin + "└── … " + CountOfKeys(not_shown) + " more\n";
 }
@@ -83,12 +72,13 @@ void Tree::Add(std::string_view key, uint64_t bytes) {
     auto child = at->children.find(piece);
     if (child == at->children.end()) {
       if (lines_ >= max_) {
-        cut_ = true;
-        // Dropping a level may free `at`. In that case depth >= depth_, so we return right below.
-        if (DepthOf(root_) > 1) DropDeepestLevel();
+        // Making room may free `at`. In that case depth >= depth_, so we return right below.
+        MakeRoom(depth);
         if (lines_ >= max_ || depth >= depth_) return;
       }
       child = at->children.emplace(piece, Node()).first;
+      if (depth == levels_.size()) levels_.emplace_back();
+      levels_[depth].push_back(&child->second);
       ++lines_;
     }
     at = &child->second;
@@ -103,19 +93,29 @@ bool Tree::RemoveLeadingSlash() {
   const auto has_slash = [](const auto& child) {
     return child.first.size() > 1 && child.first[0] == '/';
   };
-  if (root_.itself || children.empty() || KeysNotShown(root_) > 0 ||
+  if (root_.itself || children.empty() || omits_top_level_names() ||
       !std::ranges::all_of(children, has_slash)) {
     return false;
   }
-  for (auto& [name, child] : std::exchange(children, {})) {
-    children[name.substr(1)] = std::move(child);
+  // Node handles keep the addresses in `levels_` valid.
+  for (auto old = std::exchange(children, {}); !old.empty();) {
+    auto child = old.extract(old.begin());
+    child.key().erase(0, 1);
+    children.insert(std::move(child));
   }
   return true;
 }
 
-void Tree::DropDeepestLevel() {
-  depth_ = DepthOf(root_) - 1;
-  lines_ = Prune(root_, depth_);
+bool Tree::omits_top_level_names() const { return KeysNotShown(root_) > 0; }
+
+void Tree::MakeRoom(size_t level) {
+  cut_ = true;
+  if (level < levels_.size() && levels_.size() > 1) {
+    lines_ -= levels_.back().size();
+    levels_.pop_back();
+    for (Node* parent : levels_.back()) parent->children.clear();
+  }
+  depth_ = levels_.size();
 }
 
 std::string TreeText(const Tree& tree, std::string_view name, bool sizes) {
@@ -123,7 +123,8 @@ std::string TreeText(const Tree& tree, std::string_view name, bool sizes) {
   out += CountOfKeys(tree.root().keys);
   if (tree.root().itself && !name.empty()) out += " (including itself)";
   out += sizes ? "  " + HumanBytes(tree.root().bytes) + "\n" : "\n";
-  AppendChildren(tree.root(), "", sizes, out);
+  std::string margin;
+  AppendChildren(tree.root(), margin, sizes, out);
   return out;
 }
 

@@ -5,6 +5,7 @@
 #include <map>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace kv::kvctl {
 
@@ -22,6 +23,8 @@ class Tree {
 
   // Keeps up to `depth` levels, or any number of levels if `depth` is 0.
   Tree(size_t depth, size_t lines_max) : depth_(depth == 0 ? SIZE_MAX : depth), max_(lines_max) {}
+  Tree(const Tree&) = delete;
+  Tree& operator=(const Tree&) = delete;
 
   // Counts `key` and its size at each level. A leading '/' belongs to the first segment.
   void Add(std::string_view key, uint64_t bytes);
@@ -30,11 +33,15 @@ class Tree {
   const Node& root() const { return root_; }
   size_t depth() const { return depth_; }  // Levels kept; may be less than requested.
   bool cut() const { return cut_; }        // Whether `lines_max` has caused nodes to be dropped.
+  bool omits_top_level_names() const;      // Whether even the first level did not fit.
 
  private:
-  void DropDeepestLevel();
+  // Limits the depth of a full tree that needs a new node in `levels_[level]`. Drops the deepest
+  // level, unless it is the only one or the new node would be deeper still.
+  void MakeRoom(size_t level);
 
   Node root_;
+  std::vector<std::vector<Node*>> levels_;  // The nodes below the root, by their depth.
   size_t depth_;
   const size_t max_;
   size_t lines_ = 0;

@@ -33,6 +33,14 @@ def cluster(new_cluster):
     return new_cluster(1).start()
 
 
+def test_tree_says_that_it_omits_names_of_a_long_top_level(cluster):
+    lines = (json.dumps({"key": b64(f"k{n:05}"), "value": "", "version": 1}) + "\n" for n in range(10_003))
+    cluster.kvctl("import", "-", stdin="".join(lines))
+    shown = cluster.kvctl("tree")
+    assert shown.stdout.endswith("k09999\n└── … 3 keys more\n")
+    assert "first 10000" in shown.stderr and "depth" not in shown.stderr
+
+
 @pytest.mark.core
 def test_tree_and_diff_read_several_pages(cluster):
     many = {f"big/{n % 7}/{n:05}": "x" * 500 for n in range(12_000)}

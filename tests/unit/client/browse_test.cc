@@ -73,6 +73,32 @@ TEST_CASE("if a single level is too large, the remaining keys are only counted")
   for (char c = 'a'; c <= 'z'; ++c) tree.Add(std::string(1, c), 1);
   CHECK(tree.cut());
   CHECK(TreeText(tree, "", false) == "26 keys\n├── a\n├── b\n├── c\n└── … 23 keys more\n");
+  CHECK(tree.omits_top_level_names());
+  CHECK(tree.depth() == 1);
+}
+
+TEST_CASE("a key that is too deep for a full tree leaves the other levels alone") {
+  Tree tree(0, 2);
+  tree.Add("a/b/c/d", 1);
+  CHECK(tree.depth() == 2);
+  CHECK(!tree.omits_top_level_names());
+  CHECK(TreeText(tree, "", false) == "1 key\n└── a/  1 key\n    └── b/  1 key\n");
+}
+
+TEST_CASE("a deep tree gives up one level for each name that needs the room") {
+  Tree tree(0, 1000);
+  tree.Add("a" + std::string(5000, '/'), 1);
+  CHECK(tree.depth() == 1000);
+  for (int name = 0; name < 998; ++name) tree.Add(std::to_string(name), 1);
+  CHECK(tree.depth() == 2);
+  CHECK(tree.root().children.size() == 999);
+}
+
+// This would take minutes if each key that doesn't fit made the tree visit its nodes.
+TEST_CASE("a full tree counts further keys without walking its nodes") {
+  Tree tree(0, 100'000);
+  for (int name = 0; name < 300'000; ++name) tree.Add(std::to_string(name), 1);
+  CHECK(tree.root().keys == 300'000);
 }
 
 TEST_CASE("columns are aligned with their titles") {

@@ -14,9 +14,12 @@
 #include <memory>
 #include <mutex>
 #include <set>
+#include <utility>
+#include <vector>
 
 #include "absl/cleanup/cleanup.h"
 #include "base/owned_path.h"
+#include "client/cpp/admin_methods.h"
 #include "client/cpp/native_methods.h"
 #include "client/kvctl/cli/progress_line.h"
 #include "client/kvctl/cli/signals.h"
@@ -37,6 +40,12 @@ using Clock = std::chrono::steady_clock;
 // Puts in flight are bounded in bytes as well as in number.
 constexpr size_t kInflightPutsMax = 512;
 constexpr size_t kInflightBytesMax = 32 << 20;
+// The limits of one transaction, which are well within the defaults of kvd and etcd.
+constexpr size_t kBatchPutsMax = 100;
+constexpr size_t kBatchBytesMax = 128 << 10;
+// Transactions start small, and grow by one put for this many imported keys. That way a write rate
+// that the user isn't allowed to list refuses one before they are large enough to stall its prefix.
+constexpr size_t kKeysPerBatchGrowth = 8;
 constexpr auto kPutRetryDelay = std::chrono::milliseconds(100);
 constexpr auto kTickInterval = std::chrono::milliseconds(200);  // For redraws and signal checks.
 constexpr auto kSaveInterval = std::chrono::seconds(1);
@@ -49,12 +58,17 @@ std::string RefusedPutText(const std::string& file, uint64_t line, const absl::S
 
 double Seconds(Clock::duration duration) { return std::chrono::duration<double>(duration).count(); }
 
+size_t BytesOf(const ImportedPair& pair) { return pair.key.size() + pair.value.size(); }
+
 struct ImportPlan {
   std::string file;           // The name of the input in messages.
   std::string progress_path;  // Empty for standard input, which cannot be resumed.
   Clock::duration timeout{};  // The longest time without an acknowledged put.
   client::CallOptions call;
   uint64_t bytes_total = 0;  // The size of the input, or 0 if it is unknown.
+  // Keys under these prefixes get single puts. A quota admits a transaction that exceeds its write
+  // rate, but then refuses everyone's writes until it has made up for it.
+  std::vector<std::string> rate_limited_prefixes;
 };
 
 struct NumberedPair : ImportedPair {
@@ -93,7 +107,6 @@ class KeysOnlyCheck {
 int CheckWholeFile(const std::string& name, std::FILE* file, const Session& session) {
   constexpr size_t kAlwaysFitsBytes = 1 << 10;
   constexpr size_t kTxnOverheadBytes = 32;  // Keeps the rehearsal from being larger than the put.
-  const auto size_of = [](const ImportedPair& pair) { return pair.key.size() + pair.value.size(); };
   const off_t start = ftello(file);
   NumberedPair longest, largest;
   KeysOnlyCheck check(session);
@@ -109,10 +122,10 @@ int CheckWholeFile(const std::string& name, std::FILE* file, const Session& sess
                                              reader.lines(), Text(pair.status())));
     }
     if (pair->key.size() > longest.key.size()) longest = {*pair, reader.lines()};
-    if (size_of(*pair) > size_of(largest)) largest = {*pair, reader.lines()};
+    if (BytesOf(*pair) > BytesOf(largest)) largest = {*pair, reader.lines()};
   }
   for (const NumberedPair* pair : {&longest, &largest}) {
-    if (size_of(*pair) <= kAlwaysFitsBytes) continue;
+    if (BytesOf(*pair) <= kAlwaysFitsBytes) continue;
     pb::TxnRequest txn;
     pb::PutRequest& put = *txn.add_success()->mutable_request_put();
     put.set_key(pair->key);
@@ -128,6 +141,11 @@ int CheckWholeFile(const std::string& name, std::FILE* file, const Session& sess
 }
 
 // Imports the key-value pairs of a file, keeping many puts in flight.
+//
+// Consecutive lines share a transaction, which costs much less than single puts. As in Nagle's
+// algorithm, a batch waits for more lines only while another call is in flight, so a slow pipe
+// delays nothing. If the server refuses a transaction, its puts are sent singly, which finds the
+// line at fault, and later transactions are smaller, which adapts them to the server's limits.
 //
 // Two puts of the same key are never in flight together, so the key's last line wins despite
 // retries. The exception is a put that timed out, which may still be applied after a later one.
@@ -158,16 +176,20 @@ class Import {
       }
       DoPeriodicWork(lock);
     }
-    // Wait for the puts in flight, so that a resumed import need not repeat them.
+    // Wait for the puts in flight, so that a resumed import need not repeat them. Their callbacks
+    // still send the lines that come before a bad one.
     changed_.wait_for(lock, std::chrono::seconds(5), [this] { return calls_in_flight_ == 0; });
+    stop_line_ = 0;
     return Conclude(lock);
   }
 
  private:
   using Put = NumberedPair;
+  using Batch = std::vector<Put>;  // The puts of one call, in the order of their lines.
+  using SharedBatch = std::shared_ptr<const Batch>;
   struct Retry {
     Clock::time_point due;
-    std::shared_ptr<Put> put;
+    SharedBatch batch;
   };
 
   // Skips the lines that an earlier run imported. Fails if they don't match the progress file.
@@ -217,10 +239,12 @@ class Import {
       return;
     }
     if (absl::IsInvalidArgument(pair.status())) {
-      return Stop(kInvalidInput,
-                  fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status())));
+      return StopAt(reader_.lines(), kInvalidInput,
+                    fmt::format("{}:{}: {}", options_.file, reader_.lines(), Text(pair.status())));
     }
-    if (!pair.ok()) return Stop(kInputOutput, options_.file + " " + Text(pair.status()));
+    if (!pair.ok()) {
+      return StopAt(reader_.lines() + 1, kInputOutput, options_.file + " " + Text(pair.status()));
+    }
     if (pair->ttl_seconds == 0) {
       ++expired_;
       return Acknowledge(reader_.lines());
@@ -228,104 +252,145 @@ class Import {
     if (pair->omits_value) ++omitted_values_;
     saw_value_ |= !pair->omits_value;
     if (pair->has_lease && !pair->ttl_seconds) ++pairs_without_ttl_;
-    auto put = std::make_shared<Put>(Put{*std::move(pair), reader_.lines()});
+    Put put{*std::move(pair), reader_.lines()};
     // Wait until any earlier put of the same key is acknowledged.
-    while (unacknowledged_keys_.contains(put->key) && !Stopped()) {
+    while (unacknowledged_keys_.contains(put.key) && !Stopped()) {
       SendDue(lock);
       Wait(lock);
       DoPeriodicWork(lock);
     }
     if (Stopped()) return;
-    if (const auto earlier = unknown_outcome_lines_.extract(std::hash<std::string>()(put->key))) {
+    if (const auto earlier = unknown_outcome_lines_.extract(std::hash<std::string>()(put.key))) {
       Warn(
           fmt::format("line {} repeats the key {} from line {}, whose first put got no response "
                       "and may still be applied; check the key once all members are reachable",
-                      put->line, GoQuoted(put->key), earlier.mapped()));
+                      put.line, GoQuoted(put.key), earlier.mapped()));
     }
     if (unacknowledged_keys_.empty()) {
       last_progress_ = Clock::now();  // The timeout starts with the first put in flight.
     }
-    unacknowledged_keys_.insert(put->key);
-    unacknowledged_bytes_ += put->key.size() + put->value.size();
-    Send(lock, std::move(put));
+    unacknowledged_keys_.insert(put.key);
+    unacknowledged_bytes_ += BytesOf(put);
+    AddToBatch(lock, std::move(put));
+  }
+
+  void AddToBatch(std::unique_lock<std::mutex>& lock, Put put) {
+    const auto covers_key = [&put](const std::string& prefix) {
+      return put.key.starts_with(prefix);
+    };
+    const bool alone = put.ttl_seconds || BytesOf(put) > kBatchBytesMax ||
+                       std::ranges::any_of(options_.rate_limited_prefixes, covers_key);
+    if (alone || open_batch_bytes_ + BytesOf(put) > kBatchBytesMax) SendOpenBatch(lock);
+    open_batch_bytes_ += BytesOf(put);
+    open_batch_.push_back(std::move(put));
+    const size_t puts_max = std::min<size_t>(batch_puts_max_, imported_ / kKeysPerBatchGrowth);
+    if (alone || open_batch_.size() >= puts_max || calls_in_flight_ == 0) SendOpenBatch(lock);
+  }
+
+  void SendOpenBatch(std::unique_lock<std::mutex>& lock) {
+    if (open_batch_.empty()) return;
+    open_batch_bytes_ = 0;
+    Send(lock, std::make_shared<Batch>(std::exchange(open_batch_, {})));
   }
 
   void SendDue(std::unique_lock<std::mutex>& lock) {
     while (!retries_.empty() && retries_.front().due <= Clock::now() && !Stopped()) {
-      std::shared_ptr<Put> put = std::move(retries_.front().put);
+      const SharedBatch batch = std::move(retries_.front().batch);
       retries_.pop_front();
-      ++repeated_;
-      Send(lock, std::move(put));
+      repeated_ += batch->size();
+      Send(lock, batch);
     }
   }
 
-  void Send(std::unique_lock<std::mutex>& lock, std::shared_ptr<Put> put) {
+  void Send(std::unique_lock<std::mutex>& lock, const SharedBatch& batch) {
+    if (batch->front().line >= stop_line_ || Interrupted()) return;
     ++calls_in_flight_;
     lock.unlock();
-    if (put->ttl_seconds) {
-      SendWithTtl(put);
+    if (batch->size() > 1) {
+      SendTxn(batch);
+    } else if (batch->front().ttl_seconds) {
+      SendWithTtl(batch);
     } else {
-      SendPut(put, /*lease=*/0);
+      SendPut(batch, /*lease=*/0);
     }
     lock.lock();
   }
 
-  void SendPut(const std::shared_ptr<Put>& put, int64_t lease) {
-    pb::PutRequest request;
-    request.set_key(put->key);
-    request.set_value(put->value);
-    request.set_lease(lease);
-    client_.Call(client::kPut, request, options_.call,
-                 [this, put](const auto& answer) { Answered(put, answer); });
+  void SendTxn(const SharedBatch& batch) {
+    pb::TxnRequest txn;
+    for (const Put& put : *batch) {
+      pb::PutRequest& request = *txn.add_success()->mutable_request_put();
+      request.set_key(put.key);
+      request.set_value(put.value);
+    }
+    client_.Call(client::kTxn, txn, options_.call,
+                 [this, batch](const auto& answer) { Answered(batch, answer); });
   }
 
-  void SendWithTtl(const std::shared_ptr<Put>& put) {
+  void SendPut(const SharedBatch& single, int64_t lease) {
+    pb::PutRequest request;
+    request.set_key(single->front().key);
+    request.set_value(single->front().value);
+    request.set_lease(lease);
+    client_.Call(client::kPut, request, options_.call,
+                 [this, single](const auto& answer) { Answered(single, answer); });
+  }
+
+  void SendWithTtl(const SharedBatch& single) {
     kvd::v1::PutWithTtlRequest request;
-    request.set_key(put->key);
-    request.set_value(put->value);
-    request.set_ttl_seconds(*put->ttl_seconds);
-    client_.Call(client::kPutWithTtl, request, options_.call, [this, put](const auto& answer) {
+    request.set_key(single->front().key);
+    request.set_value(single->front().value);
+    request.set_ttl_seconds(*single->front().ttl_seconds);
+    client_.Call(client::kPutWithTtl, request, options_.call, [this, single](const auto& answer) {
       const absl::Status& status = answer.status;
       // etcd lacks this method, and only etcd's API tells an overloaded member from a full one.
       if (absl::IsUnimplemented(status) || absl::IsFailedPrecondition(status) ||
           (absl::IsResourceExhausted(status) && !IsTransient(status))) {
-        return SendWithOwnLease(put);
+        return SendWithOwnLease(single);
       }
-      Answered(put, answer);
+      Answered(single, answer);
     });
   }
 
-  void SendWithOwnLease(const std::shared_ptr<Put>& put) {
+  void SendWithOwnLease(const SharedBatch& single) {
     pb::LeaseGrantRequest request;
-    request.set_ttl(*put->ttl_seconds);
-    client_.Call(client::kLeaseGrant, request, options_.call, [this, put](const auto& answer) {
-      if (answer.ok()) return SendPut(put, answer.response.id());
-      Answered(put, answer);
+    request.set_ttl(*single->front().ttl_seconds);
+    client_.Call(client::kLeaseGrant, request, options_.call, [this, single](const auto& answer) {
+      if (answer.ok()) return SendPut(single, answer.response.id());
+      Answered(single, answer);
     });
   }
 
-  // Records the result of a put, and schedules a retry if needed. Runs on a gRPC thread.
+  // Records the result of a call, and sends what has waited for it. Runs on a gRPC thread.
   template <typename Response>
-  void Answered(std::shared_ptr<Put> put, const client::CallResult<Response>& answer) {
-    std::lock_guard lock(mutex_);
-    --calls_in_flight_;
-    changed_.notify_all();
+  void Answered(const SharedBatch& batch, const client::CallResult<Response>& answer) {
+    std::unique_lock lock(mutex_);
+    const bool unknown = answer.outcome == client::WriteOutcome::kUnknown;
     if (answer.ok()) {
-      unacknowledged_keys_.erase(put->key);
-      unacknowledged_bytes_ -= put->key.size() + put->value.size();
-      ++imported_;
-      return Acknowledge(put->line);
-    }
-    if (answer.outcome == client::WriteOutcome::kUnknown) {
-      unknown_outcome_lines_[std::hash<std::string>()(put->key)] = put->line;
-    }
-    // A put with an unknown outcome is safe to retry, because the retry writes the same value.
-    if (answer.outcome == client::WriteOutcome::kUnknown || IsTransient(answer.status)) {
+      for (const Put& put : *batch) {
+        unacknowledged_keys_.erase(put.key);
+        unacknowledged_bytes_ -= BytesOf(put);
+        ++imported_;
+        Acknowledge(put.line);
+      }
+    } else if (batch->size() > 1 && !unknown &&
+               (!IsTransient(answer.status) || IsRateLimited(answer.status))) {
+      batch_puts_max_ = std::min(batch_puts_max_, batch->size() / 2);
+      for (const Put& put : *batch) Send(lock, std::make_shared<Batch>(1, put));
+    } else if (unknown || IsTransient(answer.status)) {
+      // A put with an unknown outcome is safe to retry, because the retry writes the same value.
+      for (const Put& put : *batch) {
+        if (unknown) unknown_outcome_lines_[std::hash<std::string>()(put.key)] = put.line;
+      }
       last_error_ = answer.endpoint + ": " + Text(answer.status);
-      retries_.push_back({.due = Clock::now() + kPutRetryDelay, .put = std::move(put)});
-      return;
+      retries_.push_back({.due = Clock::now() + kPutRetryDelay, .batch = batch});
+    } else {
+      const Put& put = batch->front();
+      StopAt(put.line, ExitCodeOf(answer.status),
+             RefusedPutText(options_.file, put.line, answer.status, put));
     }
-    Stop(ExitCodeOf(answer.status), RefusedPutText(options_.file, put->line, answer.status, *put));
+    if (--calls_in_flight_ == 0) SendOpenBatch(lock);
+    changed_.notify_all();
   }
 
   void Acknowledge(uint64_t line) {
@@ -333,10 +398,16 @@ class Import {
     last_progress_ = Clock::now();
   }
 
-  void Stop(Exit code, std::string text) {
-    if (code_ != kOk) return;
+  // Fails the import at `line`, unless an earlier line has failed.
+  void StopAt(uint64_t line, Exit code, std::string text) {
+    if (code_ != kOk && line >= stop_line_) return;
+    stop_line_ = std::min(stop_line_, line);
     code_ = code;
     failure_ = std::move(text);
+  }
+
+  void Stop(Exit code, std::string text) {
+    if (code_ == kOk) StopAt(0, code, std::move(text));
   }
 
   void GiveUp(std::unique_lock<std::mutex>& lock) {
@@ -455,9 +526,13 @@ class Import {
   std::mutex mutex_;  // Guards the fields below.
   std::condition_variable changed_;
   ImportedLines lines_;
-  std::set<std::string> unacknowledged_keys_;  // Keys whose put is in flight or awaiting a retry.
+  std::set<std::string> unacknowledged_keys_;  // Keys whose put is in flight or waiting to be sent.
   size_t unacknowledged_bytes_ = 0;
-  std::deque<Retry> retries_;  // The retries are sorted by `due`.
+  Batch open_batch_;  // Not sent yet. It is empty unless a call is in flight.
+  size_t open_batch_bytes_ = 0;
+  size_t batch_puts_max_ = kBatchPutsMax;
+  uint64_t stop_line_ = UINT64_MAX;  // No call starts at this line or a later one.
+  std::deque<Retry> retries_;        // The retries are sorted by `due`.
   size_t calls_in_flight_ = 0;
   bool at_end_ = false;
   uint64_t imported_ = 0;
@@ -557,6 +632,12 @@ Outcome RunImport(const ImportArguments& arguments) {
   absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
   if (absl::IsInvalidArgument(start.status())) return Fail(kInvalidInput, Text(start.status()));
   RETURN_IF_ERROR(start.status());
+  // Carry on if this fails: etcd has no quotas, and kvd enforces them on each write anyway.
+  const auto listed = client->Start(client::kQuotaList, {}, options.call).get();
+  for (const kvd::v1::QuotaStatus& each : listed.response.quotas()) {
+    if (each.quota().writes_per_second() == 0) continue;
+    options.rate_limited_prefixes.push_back(each.quota().prefix());
+  }
   Import import(options, session, *client, file, *start);
   const int code = import.Run();
   client.reset();  // Destroy the client first, because its callbacks refer to `import`.
@@ -577,6 +658,8 @@ Command ImportCommand() {
               "Progress is saved in <file>.progress until the import completes, so you can\n"
               "resume an interrupted import by running the same command again. An import from\n"
               "standard input cannot be resumed.\n\n"
+              "Up to 100 consecutive keys are written in one transaction, so they may share a\n"
+              "revision.\n\n"
               "The import survives leader changes and endpoint failures. It retries puts whose\n"
               "outcome is unknown, so a new key's version may be greater than 1. If a key\n"
               "appears more than once, the last line normally wins. kvctl warns you if a\n"

@@ -18,7 +18,9 @@ PROGRAMS = ("kvd", "kvctl")
 ETCD_NAMES = {"etcd": "kvd", "etcdctl": "kvctl", "etcdutl": "kvctl"}
 # One header of each library that is compiled into the programs. A package name could be an empty metapackage.
 BUILT_IN_HEADERS = [f"/usr/include/{header}" for header in (
-    "CLI/CLI.hpp", "boost/version.hpp", "jemalloc/jemalloc.h", "nlohmann/json.hpp", "rocksdb/db.h")]
+    "CLI/CLI.hpp", "boost/version.hpp", "jemalloc/jemalloc.h", "nlohmann/json.hpp", "rocksdb/db.h",
+    # Only in kvctl. See client/kvctl/static_grpc.cmake.
+    "absl/base/config.h", "google/protobuf/message.h", "grpc/grpc.h", "grpcpp/grpcpp.h", "re2/re2.h")]
 
 
 def run(*command, **options):
@@ -48,7 +50,10 @@ def architecture():
 
 @functools.cache
 def shared_libraries(binaries):
-    """The paths of all shared libraries that the programs need, including the dynamic loader."""
+    """The paths of all shared libraries that the programs need, including the dynamic loader.
+
+    ldd doesn't show that kvctl loads libcurl on demand, but kvd needs that library too.
+    """
     paths = set()
     for program in PROGRAMS:
         for line in run("ldd", binaries / program).splitlines():

@@ -32,6 +32,10 @@ kv_module(kvctl COLD
 # CLI11 is slow to compile, so a change of another file should not compile it again.
 set_source_files_properties(cli/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
-add_executable(kvctl main.cc)
+add_executable(kvctl main.cc lazy_curl.cc)
 kv_fast_build(kvctl ON)
-target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl kv_allocator)
+if(NOT KVD_SIMULATION AND NOT KVD_SANITIZE)
+  include(static_grpc.cmake)
+  kv_link_grpc_statically(kvctl kv_kvctl)
+endif()
+target_link_libraries(kvctl PRIVATE kv_flags kv_kvctl kv_allocator ${CMAKE_DL_LIBS})

@@ -24,7 +24,7 @@ def test_lintian_finds_no_error():
 def test_the_bill_of_materials_names_shared_and_static_libraries_with_their_licences():
     components = json.loads(next(DIST.glob("*.cdx.json")).read_text())["components"]
     listed = {each["name"]: each for each in components if each["type"] == "library"}
-    for name in "libc6", "librocksdb-dev", "libjemalloc-dev":
+    for name in "libc6", "librocksdb-dev", "libjemalloc-dev", "libgrpc-dev", "libre2-dev":
         assert listed[name]["purl"].startswith(f"pkg:deb/debian/{name}@")
     assert any(re.fullmatch(r"libboost[\d.]+-dev", name) for name in listed), "libboost-dev is only a metapackage"
     assert [name for name, each in listed.items() if not each.get("licenses")] == []

@@ -1,5 +1,6 @@
 set(client_sources client.cc errors.cc lease_keeper.cc leader_watch.cc lock.cc range_reader.cc rpc_client.cc writes.cc
-  tls_channel.cc watcher.cc endpoint.cc grpc_types.cc rpc_call.cc rpc_errors.cc rpc_state.cc rpc_stream.cc)
+  tls_channel.cc watcher.cc endpoint.cc grpc_lifetime.cc grpc_types.cc rpc_call.cc rpc_errors.cc rpc_state.cc
+  rpc_stream.cc)
 
 if(KVD_CLIENT_ONLY OR NOT KVD_SIMULATION)  # A build for tests is not installed.
   include(cmake/library.cmake)

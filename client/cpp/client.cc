@@ -147,7 +147,6 @@ absl::StatusOr<Client> Client::Connect(const ClientOptions& options) {
   rpc.key_file = options.key_file;
   rpc.wait_for_ready = true;
   rpc.reconnects = true;
-  rpc.keeps_grpc_running = false;
   // This limits the time spent connecting to all endpoints together.
   rpc.dial_timeout =
       std::min(options.timeout, kv::client::kConnectTimeout * std::ssize(rpc.endpoints));

@@ -1,6 +1,5 @@
 #include "client/cpp/rpc_client.h"
 
-#include <grpc/grpc.h>
 #include <grpcpp/support/proto_buffer_reader.h>
 
 #include <algorithm>
@@ -57,8 +56,6 @@ bool RpcClient::IsEncryptedOrListed(const Options& options, const std::string& e
 }
 
 RpcClient::RpcClient(Options options) : state_(std::make_unique<State>()) {
-  static std::once_flag initialized;
-  if (options.keeps_grpc_running) std::call_once(initialized, grpc_init);
   state_->options = std::move(options);
   state_->token = state_->options.token;
   state_->password = state_->options.password;

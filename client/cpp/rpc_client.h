@@ -45,9 +45,6 @@ struct Options {
   // client replaces a connection on which calls keep failing, retries a stream that was reset, and
   // doubles CallOptions::attempt_timeout after each timeout instead of dropping that limit.
   bool reconnects = false;
-  // If set, gRPC stays initialized for good, so a forked child can't use it. Otherwise it shuts
-  // down with the last channel, which takes up to 10 s if a request has filled the socket's buffer.
-  bool keeps_grpc_running = true;
   // The ping interval. Values below 10 s are raised, because servers reject more frequent pings.
   absl::Duration keepalive_time = absl::Seconds(10);
   absl::Duration keepalive_timeout = absl::Seconds(6);

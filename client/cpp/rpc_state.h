@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "client/cpp/endpoint.h"
+#include "client/cpp/grpc_lifetime.h"
 #include "client/cpp/grpc_types.h"
 #include "client/cpp/rpc_client.h"
 
@@ -27,6 +28,7 @@ inline constexpr auto kBackoffMax = std::chrono::milliseconds(500);
 absl::Status CheckToken(const std::string& token);
 
 struct RpcClient::State {
+  GrpcUser grpc_user;  // First, so that it outlives the channels.
   Options options;
   std::vector<std::unique_ptr<Endpoint>> endpoints;
   std::atomic<size_t> current = 0;          // The endpoint that calls start with.

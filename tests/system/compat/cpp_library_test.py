@@ -122,5 +122,5 @@ def test_the_library_waits_for_a_lock_of_etcdctl(new_cluster, stack):
     run("shared", cluster.members, release=lambda _: holder.terminate())
 
 
-def test_a_forked_child_can_connect_once_the_parent_has_no_client(new_cluster):
+def test_grpc_outlives_the_last_client_but_a_forked_child_can_connect(new_cluster):
     run("fork", new_cluster(1).start().members)

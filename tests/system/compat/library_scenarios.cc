@@ -1,4 +1,5 @@
 // Uses the public client library against a real cluster. cpp_library_test.py runs it.
+#include <grpc/grpc.h>
 #include <kvd/lock.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -285,14 +286,19 @@ void PrintValues(const Client& client) {
 
 // A program that forks after it has destroyed its client, as a daemon does, can connect again.
 void Fork() {
-  EXPECT(Must(Must(Client::FromEnvironment()).Increment("n")) == 1);
-  const pid_t child = fork();
-  if (child == 0) {
-    alarm(100);
-    std::_Exit(Must(Must(Client::FromEnvironment()).Increment("n")) == 2 ? 0 : 1);
+  const auto increment = [] { return Must(Must(Client::FromEnvironment()).Increment("n")); };
+  for (const int64_t count : {1, 3}) {
+    EXPECT(increment() == count);
+    // Destroying a client must not shut gRPC down, which blocks for 10 s after a large request.
+    EXPECT(grpc_is_initialized() != 0);
+    const pid_t child = fork();
+    if (child == 0) {
+      alarm(100);
+      std::_Exit(increment() == count + 1 ? 0 : 1);
+    }
+    int status = -1;
+    EXPECT(waitpid(child, &status, 0) == child && status == 0);
   }
-  int status = -1;
-  EXPECT(waitpid(child, &status, 0) == child && status == 0);
 }
 
 }  // namespace

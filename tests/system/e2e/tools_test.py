@@ -1,5 +1,6 @@
 """Tests the commands of kvctl that are more than one request: tree, diff, edit, check, top and completion."""
 
+import itertools
 import json
 import os
 import pathlib
@@ -16,6 +17,7 @@ from kvdtest.cluster import await_condition, kvctl, with_mounts
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.json_client import b64
 from kvdtest.members import join
+from kvdtest.proxy import Proxy
 from kvdtest.terminal import Terminal
 
 
@@ -293,3 +295,19 @@ def test_kvctl_starts_without_loading_libcurl_or_the_grpc_libraries_of_debian():
     loaded = subprocess.run(["ldd", BIN / "kvctl"], capture_output=True, text=True, check=True).stdout
     assert "libcurl" not in loaded, "add the new libcurl function to client/kvctl/lazy_curl.cc"
     assert not re.findall(r"/lib/\w+-linux-gnu/lib(?:grpc|absl|protobuf|re2)\S*", loaded)
+
+
+def test_a_large_put_does_not_wait_for_the_backup_poller_of_grpc(cluster, monkeypatch):
+    """gRPC starts that thread when a socket's buffer is full, and each of its polls lasts up to 10 s."""
+    monkeypatch.setenv("GRPC_TRACE", "tcp")
+    monkeypatch.setenv("GRPC_VERBOSITY", "INFO")
+    with Proxy(*cluster.members) as proxy:
+        proxy.listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
+        proxy.listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        trace = cluster.kvctl("put", "k", stdin="x" * 1_000_000, endpoints=proxy.endpoint).stderr
+    polls = re.findall(r":(\d\d\.\d+) .* BACKUP_POLLER:\S+ (run|shutdown)", trace)
+    if not polls:
+        pytest.skip("this version of gRPC didn't start a backup poller")
+    # The poller may also end early, when an event wakes it. So look for a last poll that ran into its timeout.
+    for (began, _), (ended, event) in itertools.pairwise(polls):
+        assert event != "shutdown" or not 9.9 < (float(ended) - float(began)) % 60 < 59

@@ -14,7 +14,7 @@ kv_module(mvcc
        mvcc/key_search.cc mvcc/keys.cc mvcc/lineage.cc mvcc/mvcc.cc
        mvcc/history_reader.cc mvcc/quotas.cc mvcc/read_ahead.cc mvcc/reclaim.cc mvcc/record_cache.cc
        mvcc/restore_record.cc mvcc/users.cc mvcc/values.cc mvcc/view.cc
-  DEPS kv_keyed_hash kv_storage absl::status absl::statusor fmt::fmt)
+  DEPS kv_keyed_hash kv_storage absl::hash absl::status absl::statusor fmt::fmt)
 add_subdirectory(backup)
 add_subdirectory(etcd)
 add_subdirectory(objects)

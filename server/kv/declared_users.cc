@@ -4,11 +4,13 @@
 #include <map>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/principal.h"
 #include "base/text.h"
 #include "server/kv/errors.h"
+#include "server/kv/users.h"
 
 namespace kv {
 namespace {
@@ -37,17 +39,16 @@ std::vector<Permission> DeclaredPermissions(const UserDeclaration::User& user) {
 
 bool MatchesDeclaration(const Users& state, const UserDeclaration::User& wanted) {
   const User* user = state.Find(wanted.name());
-  const auto role = state.roles.find(OwnRole(wanted.name()));
-  if (user == nullptr || role == state.roles.end()) return false;
+  const Role* role = state.roles.Find(OwnRole(wanted.name()));
+  if (user == nullptr || role == nullptr) return false;
   if (wanted.no_password() && !user->no_password) return false;
   if (!wanted.hash().empty() && wanted.hash() != user->password_hash) return false;
-  return user->roles == DeclaredRoles(wanted) &&
-         role->second.permissions == DeclaredPermissions(wanted);
+  return user->roles == DeclaredRoles(wanted) && role->permissions == DeclaredPermissions(wanted);
 }
 
 void DeclareUser(Users& state, const UserDeclaration::User& wanted) {
-  const auto [entry, added] = state.users.try_emplace(wanted.name());
-  User& user = entry->second;
+  const bool added = !state.users.contains(wanted.name());
+  User user = state.users.Copy(wanted.name());
   const bool new_hash = !wanted.hash().empty() && wanted.hash() != user.password_hash;
   if (added || new_hash || (wanted.no_password() && !user.no_password)) {
     user.password_hash = wanted.hash();
@@ -55,10 +56,14 @@ void DeclareUser(Users& state, const UserDeclaration::User& wanted) {
     user.password_revision = state.revision;
   }
   user.roles = DeclaredRoles(wanted);
-  if (user.roles.contains(kObserverRole)) state.roles.try_emplace(kObserverRole);
-  Role& role = state.roles[OwnRole(wanted.name())];
+  if (user.roles.contains(kObserverRole)) {
+    state.roles.Set(kObserverRole, state.roles.Copy(kObserverRole));
+  }
+  state.users.Set(wanted.name(), std::move(user));
+  Role role;
   role.permissions = DeclaredPermissions(wanted);
   UpdateRanges(role);
+  state.roles.Set(OwnRole(wanted.name()), std::move(role));
 }
 
 }  // namespace
@@ -103,16 +108,14 @@ absl::Status DeclareUsers(Users& state, const UserDeclaration& changes) {
   }
   ++state.revision;
   for (const std::string& name : changes.removed()) {
-    if (IsDeclared(state, name)) state.users.erase(name);
-    state.roles.erase(OwnRole(name));
+    if (IsDeclared(state, name)) state.users.Erase(name);
+    state.roles.Erase(OwnRole(name));
   }
   for (const UserDeclaration::User& user : changes.users()) {
     if (user.name().empty() || user.name() == kRoot) return MalformedCommandError("declared user");
     DeclareUser(state, user);
   }
-  for (auto& [name, user] : state.users) {
-    std::erase_if(user.roles, std::bind_front(IsRoleOfAnother, name));
-  }
+  RevokeRolesIf(state, IsRoleOfAnother);
   return absl::OkStatus();
 }
 

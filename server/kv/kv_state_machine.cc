@@ -542,18 +542,18 @@ absl::Status KvStateMachine::Authorize(const Batch& batch, const CommandView& co
 Reply KvStateMachine::ExecuteUsers(Batch& batch, const CommandView& command) {
   auto users = std::make_shared<Users>(*pending_.users);
   RETURN_IF_ERROR(ChangeUsers(*users, command));
-  std::string row = Encode(*users);
   // Reject a client command that grows the encoded users and roles beyond the limit. kvd's own
   // commands are exempt, because they must not fail.
   const bool grows_past_limit =
-      command.user && row.size() > kUsersBytesMax && row.size() > Encode(*pending_.users).size();
+      command.user &&
+      EncodedBytes(*users) > std::max(kUsersBytesMax, EncodedBytes(*pending_.users));
   if (grows_past_limit) {
     return ResourceExhausted(
         "users and roles would exceed the limit of {} bytes; delete some first", kUsersBytesMax);
   }
-  batch.AddCost(row.size());
-  batch.SetMetadata(kUsersRow, std::move(row));
-  sessions_->DropOrphans(batch, *users);
+  users->has_separate_rows = pending_.cluster_version >= kSeparateUserRowsVersion;
+  WriteUsers(batch, *pending_.users, *users);
+  sessions_->DropOrphans(batch, *pending_.users, *users);
   store_.PublishUsers(users);
   pending_.users = std::move(users);
   // Any response type will do, because all responses to these commands have only a header.

@@ -45,8 +45,8 @@ bool Permissions::MayWriteAnyKey() const {
   if (unlimited_) return true;
   if (user_ == nullptr) return false;
   return std::ranges::any_of(user_->roles, [this](const std::string& name) {
-    const auto role = state_->roles.find(name);
-    return role != state_->roles.end() && !role->second.writable.empty();
+    const Role* role = state_->roles.Find(name);
+    return role != nullptr && !role->writable.empty();
   });
 }
 
@@ -70,9 +70,9 @@ std::optional<std::string_view> Permissions::FirstDenied(Access access,
   for (auto name = user_->roles.begin(); roles_tried < user_->roles.size(); ++name) {
     ++roles_tried;
     if (name == user_->roles.end()) name = user_->roles.begin();
-    const auto role = state_->roles.find(*name);
-    if (role == state_->roles.end()) continue;
-    const auto& ranges = access == Access::kRead ? role->second.readable : role->second.writable;
+    const Role* role = state_->roles.Find(*name);
+    if (role == nullptr) continue;
+    const auto& ranges = access == Access::kRead ? role->readable : role->writable;
     auto range = std::ranges::upper_bound(ranges, from, std::less<>(), &KeyRange::first);
     if (range == ranges.begin()) continue;
     --range;
@@ -105,9 +105,9 @@ std::vector<KeyRange> Permissions::Readable(const KeyRange& range) const {
   // extends to the next denied key.
   std::set<std::string_view> start_keys = {range.first};
   for (const std::string& name : user_->roles) {
-    const auto role = state_->roles.find(name);
-    if (role == state_->roles.end()) continue;
-    for (const KeyRange& allowed : role->second.readable) {
+    const Role* role = state_->roles.Find(name);
+    if (role == nullptr) continue;
+    for (const KeyRange& allowed : role->readable) {
       if (range.Contains(allowed.first)) start_keys.insert(allowed.first);
     }
   }

@@ -201,15 +201,18 @@ Reply SessionTable::RunOnce(Batch& batch, const WriteIdentity& identity, Index i
   return reply;
 }
 
-void SessionTable::DropOrphans(Batch& batch, const Users& users) {
-  std::erase_if(owners_, [&](auto& entry) {
-    const std::string& owner = entry.first;
-    if (users.enabled ? users.Find(owner) != nullptr : owner.empty()) return false;
-    for (const Session& session : entry.second) {
-      batch.SetSession(session.id, std::nullopt);
-      places_.erase(session.id);
-    }
-    return true;
+void SessionTable::DropOrphans(Batch& batch, const Users& before, const Users& after) {
+  const auto drop_if_orphaned = [&](Owners::iterator at) {
+    auto& [owner, sessions] = *at;
+    if (after.enabled ? after.Find(owner) != nullptr : owner.empty()) return;
+    while (!sessions.empty()) EvictOldest(batch, sessions);
+    owners_.erase(at);
+  };
+  if (before.enabled != after.enabled) {
+    for (auto next = owners_.begin(); next != owners_.end();) drop_if_orphaned(next++);
+  }
+  after.users.VisitChangesSince(before.users, [&](std::string_view name, const User*, const User*) {
+    if (const auto at = owners_.find(name); at != owners_.end()) drop_if_orphaned(at);
   });
 }
 

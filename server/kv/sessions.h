@@ -56,8 +56,8 @@ class SessionTable {
   // WriteResult, unless an earlier attempt has been executed or might have been.
   Reply RunOnce(Batch& batch, const WriteIdentity& identity, Index index, std::string_view owner,
                 absl::FunctionRef<Reply()> execute);
-  // Deletes the sessions that nobody can use any more, because their owners are gone.
-  void DropOrphans(Batch& batch, const Users& users);
+  // Deletes the sessions that nobody can use any more, because this change removed their owners.
+  void DropOrphans(Batch& batch, const Users& before, const Users& after);
 
   // What a session stores, apart from its owner.
   struct Session {

@@ -1,6 +1,7 @@
 #include "server/kv/users.h"
 
 #include <algorithm>
+#include <functional>
 
 #include "base/status.h"
 #include "proto/etcd/rpc.pb.h"
@@ -17,9 +18,11 @@ absl::Status BumpRevision(Users& state) {
   return absl::OkStatus();
 }
 
-absl::Status SetPassword(Users& state, User& user, const std::string& hash) {
+// Stores `user`, with the new password.
+absl::Status SetPassword(Users& state, std::string_view name, User user, const std::string& hash) {
   if (!user.no_password) user.password_hash = hash;
   user.password_revision = state.revision + 1;
+  state.users.Set(name, std::move(user));
   return BumpRevision(state);
 }
 
@@ -45,53 +48,57 @@ absl::Status Disable(Users& state, const etcdserverpb::AuthDisableRequest&) {
 
 absl::Status AddUser(Users& state, const kvd::internal::Password& request) {
   if (request.user().empty()) return ToStatus(api::Error::kUserEmpty);
-  const auto [user, added] = state.users.try_emplace(request.user());
-  if (!added) return ToStatus(api::Error::kUserAlreadyExists);
-  user->second.no_password = request.no_password();
-  return SetPassword(state, user->second, request.hash());
+  if (state.users.contains(request.user())) return ToStatus(api::Error::kUserAlreadyExists);
+  return SetPassword(state, request.user(),
+                     {.password_hash = {}, .no_password = request.no_password()}, request.hash());
 }
 
 absl::Status DeleteUser(Users& state, const etcdserverpb::AuthUserDeleteRequest& request) {
   if (state.enabled && request.name() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
-  if (state.users.erase(request.name()) == 0) return ToStatus(api::Error::kUserNotFound);
+  if (!state.users.Erase(request.name())) return ToStatus(api::Error::kUserNotFound);
   return BumpRevision(state);
 }
 
 absl::Status ChangePassword(Users& state, const kvd::internal::Password& request) {
-  const auto user = state.users.find(request.user());
-  if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
-  return SetPassword(state, user->second, request.hash());
+  const User* user = state.Find(request.user());
+  if (user == nullptr) return ToStatus(api::Error::kUserNotFound);
+  return SetPassword(state, request.user(), *user, request.hash());
 }
 
 absl::Status GrantRole(Users& state, const etcdserverpb::AuthUserGrantRoleRequest& request) {
-  const auto user = state.users.find(request.user());
-  if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
+  if (!state.users.contains(request.user())) return ToStatus(api::Error::kUserNotFound);
   if (request.role() != kRoot && !state.roles.contains(request.role())) {
     return ToStatus(api::Error::kRoleNotFound);
   }
-  return user->second.roles.insert(request.role()).second ? BumpRevision(state) : absl::OkStatus();
+  User user = state.users.Copy(request.user());
+  if (!user.roles.insert(request.role()).second) return absl::OkStatus();
+  state.users.Set(request.user(), std::move(user));
+  return BumpRevision(state);
 }
 
 absl::Status RevokeRole(Users& state, const etcdserverpb::AuthUserRevokeRoleRequest& request) {
   if (state.enabled && request.name() == kRoot && request.role() == kRoot) {
     return ToStatus(api::Error::kInvalidAuthMgmt);
   }
-  const auto user = state.users.find(request.name());
-  if (user == state.users.end()) return ToStatus(api::Error::kUserNotFound);
-  if (user->second.roles.erase(request.role()) != 0) return BumpRevision(state);
-  return ToStatus(api::Error::kRoleNotGranted);
+  if (!state.users.contains(request.name())) return ToStatus(api::Error::kUserNotFound);
+  User user = state.users.Copy(request.name());
+  if (user.roles.erase(request.role()) == 0) return ToStatus(api::Error::kRoleNotGranted);
+  state.users.Set(request.name(), std::move(user));
+  return BumpRevision(state);
 }
 
 absl::Status AddRole(Users& state, const etcdserverpb::AuthRoleAddRequest& request) {
   if (request.name().empty()) return ToStatus(api::Error::kRoleEmpty);
-  if (state.roles.try_emplace(request.name()).second) return BumpRevision(state);
-  return ToStatus(api::Error::kRoleAlreadyExists);
+  if (state.roles.contains(request.name())) return ToStatus(api::Error::kRoleAlreadyExists);
+  state.roles.Set(request.name(), {});
+  return BumpRevision(state);
 }
 
 absl::Status DeleteRole(Users& state, const etcdserverpb::AuthRoleDeleteRequest& request) {
   if (state.enabled && request.role() == kRoot) return ToStatus(api::Error::kInvalidAuthMgmt);
-  if (state.roles.erase(request.role()) == 0) return ToStatus(api::Error::kRoleNotFound);
-  for (auto& [name, user] : state.users) user.roles.erase(request.role());
+  if (!state.roles.Erase(request.role())) return ToStatus(api::Error::kRoleNotFound);
+  RevokeRolesIf(state,
+                [&](std::string_view, std::string_view role) { return role == request.role(); });
   return BumpRevision(state);
 }
 
@@ -102,9 +109,9 @@ absl::Status GrantPermission(Users& state,
   if (granted.key.empty() || KeyRange::FromRequest(granted.key, granted.range_end).empty()) {
     return ToStatus(api::Error::kInvalidAuthMgmt);
   }
-  const auto role = state.roles.find(request.name());
-  if (role == state.roles.end()) return ToStatus(api::Error::kRoleNotFound);
-  std::vector<Permission>& permissions = role->second.permissions;
+  if (!state.roles.contains(request.name())) return ToStatus(api::Error::kRoleNotFound);
+  Role role = state.roles.Copy(request.name());
+  std::vector<Permission>& permissions = role.permissions;
   // The permissions are sorted by key. Update the one for the same range, or insert a new one.
   const auto same_key = std::ranges::equal_range(permissions, granted.key, {}, &Permission::key);
   const auto same = std::ranges::find(same_key, granted.range_end, &Permission::range_end);
@@ -113,19 +120,21 @@ absl::Status GrantPermission(Users& state,
   } else {
     permissions.insert(same, std::move(granted));
   }
-  UpdateRanges(role->second);
+  UpdateRanges(role);
+  state.roles.Set(request.name(), std::move(role));
   return BumpRevision(state);
 }
 
 absl::Status RevokePermission(Users& state,
                               const etcdserverpb::AuthRoleRevokePermissionRequest& request) {
-  const auto role = state.roles.find(request.role());
-  if (role == state.roles.end()) return ToStatus(api::Error::kRoleNotFound);
-  const size_t revoked = std::erase_if(role->second.permissions, [&](const Permission& each) {
+  if (!state.roles.contains(request.role())) return ToStatus(api::Error::kRoleNotFound);
+  Role role = state.roles.Copy(request.role());
+  const size_t revoked = std::erase_if(role.permissions, [&](const Permission& each) {
     return each.key == request.key() && each.range_end == request.range_end();
   });
   if (revoked == 0) return ToStatus(api::Error::kPermissionNotGranted);
-  UpdateRanges(role->second);
+  UpdateRanges(role);
+  state.roles.Set(request.role(), std::move(role));
   return BumpRevision(state);
 }
 
@@ -138,16 +147,16 @@ absl::Status SetSigningKey(Users& state, const kvd::internal::SigningKey& reques
 }
 
 absl::Status SetRootPassword(Users& state, const kvd::internal::Password& request) {
-  User& root = state.users[kRoot];
+  User root = state.users.Copy(kRoot);
   // This is a compare-and-swap, because several members may try to set the password at once.
   if (root.password_hash != request.replaced_hash()) {
     return absl::AbortedError("another member has already set the root password");
   }
   root.no_password = false;
   root.roles.insert(kRoot);
-  state.roles.try_emplace(kRoot);
+  state.roles.Set(kRoot, state.roles.Copy(kRoot));
   state.enabled = true;
-  return SetPassword(state, root, request.hash());
+  return SetPassword(state, kRoot, std::move(root), request.hash());
 }
 
 template <typename Request>
@@ -157,31 +166,48 @@ absl::Status ParseAndApply(Users& state, const CommandView& command,
   return change(state, request);
 }
 
+bool KeepsAccess(const User& before, const User& after) {
+  return after.password_revision == before.password_revision &&
+         std::ranges::includes(after.roles, before.roles);
+}
+
+bool KeepsAccess(const Role& before, const Role& after) {
+  auto next = after.permissions.begin();  // Both lists have the same order, so one pass is enough.
+  return std::ranges::all_of(before.permissions, [&](const Permission& each) {
+    next = std::find(next, after.permissions.end(), each);
+    return next != after.permissions.end();
+  });
+}
+
+template <typename Value>
+bool AllKeepAccess(const SharedMap<Value>& before, const SharedMap<Value>& after) {
+  bool all = true;
+  after.VisitChangesSince(before, [&all](std::string_view, const Value* old, const Value* now) {
+    if (old != nullptr && (now == nullptr || !KeepsAccess(*old, *now))) all = false;
+  });
+  return all;
+}
+
 }  // namespace
 
 bool OnlyAddsPermissions(const Users& before, const Users& after) {
   if (!after.enabled) return true;
-  const auto user_keeps_access = [&after](const auto& old) {
-    const User* user = after.Find(old.first);
-    return user != nullptr && user->password_revision == old.second.password_revision &&
-           std::ranges::includes(user->roles, old.second.roles);
-  };
-  const auto role_keeps_access = [&after](const auto& old) {
-    const auto role = after.roles.find(old.first);
-    if (role == after.roles.end()) return false;
-    const std::vector<Permission>& now = role->second.permissions;
-    auto next = now.begin();  // Both lists have the same order, so one pass is enough.
-    return std::ranges::all_of(old.second.permissions, [&](const Permission& each) {
-      next = std::find(next, now.end(), each);
-      return next != now.end();
-    });
-  };
   // Enabling authentication revokes anonymous access, and disabling it in between or changing the
   // signing key invalidates tokens.
   return before.enabled && before.disabled_revision == after.disabled_revision &&
          before.signing_key.secret == after.signing_key.secret &&
-         std::ranges::all_of(before.users, user_keeps_access) &&
-         std::ranges::all_of(before.roles, role_keeps_access);
+         AllKeepAccess(before.users, after.users) && AllKeepAccess(before.roles, after.roles);
+}
+
+void RevokeRolesIf(Users& state,
+                   absl::FunctionRef<bool(std::string_view user, std::string_view role)> revokes) {
+  for (const SharedMap<User> before = state.users; const auto& [name, user] : before) {
+    const auto is_revoked = std::bind_front(revokes, std::string_view(name));
+    if (std::ranges::none_of(user.roles, is_revoked)) continue;
+    User changed = user;
+    std::erase_if(changed.roles, is_revoked);
+    state.users.Set(name, std::move(changed));
+  }
 }
 
 absl::Status ChangeUsers(Users& state, const CommandView& command) {

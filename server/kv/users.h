@@ -10,6 +10,7 @@
 #include <string_view>
 #include <utility>
 
+#include "absl/functional/function_ref.h"
 #include "absl/status/status.h"
 #include "server/kv/command.h"
 #include "storage/mvcc/users.h"
@@ -19,6 +20,10 @@ namespace kv {
 // Returns true if all credentials, permissions and tokens that were valid in `before` are still
 // valid in `after`.
 bool OnlyAddsPermissions(const Users& before, const Users& after);
+
+// Takes the matching roles away from their users. Visits all users.
+void RevokeRolesIf(Users& state,
+                   absl::FunctionRef<bool(std::string_view user, std::string_view role)> revokes);
 
 // Applies a command that changes users or roles (CommandTraits::Part::kUsers). After an error,
 // `state` may be partly modified and must be discarded.

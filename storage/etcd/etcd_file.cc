@@ -220,17 +220,17 @@ absl::Status EtcdReader::ReadUsers(Users& users) {
     if (!found) return bolt_.Corrupt("there are users, but the bucket \"auth\" is missing");
     if (!Parse(user, value) || user.name() != name) return bolt_.Corrupt("a user is malformed");
     // etcd stores no password revision. Use the auth revision, so all older tokens are invalid.
-    users.users[user.name()] = {.password_hash = user.password(),
-                                .no_password = user.options().no_password(),
-                                .password_revision = users.revision,
-                                .roles = {user.roles().begin(), user.roles().end()}};
+    users.users.Set(user.name(), {.password_hash = user.password(),
+                                  .no_password = user.options().no_password(),
+                                  .password_revision = users.revision,
+                                  .roles = {user.roles().begin(), user.roles().end()}});
     return absl::OkStatus();
   };
   RETURN_IF_ERROR(bolt_.Visit(kUserBucket, read_user).status());
   RETURN_IF_ERROR(ReadRoles(users, bytes));
   // Check the limit again, this time against the size of kvd's own encoding.
   bytes = 0;
-  return CountUsersBytes(bytes, Encode(users).size());
+  return CountUsersBytes(bytes, EncodedBytes(users));
 }
 
 absl::Status EtcdReader::ReadRoles(Users& users, uint64_t& bytes) {
@@ -238,7 +238,7 @@ absl::Status EtcdReader::ReadRoles(Users& users, uint64_t& bytes) {
     RETURN_IF_ERROR(CountUsersBytes(bytes, value.size()));
     authpb::Role stored;
     if (!Parse(stored, value) || stored.name() != name) return bolt_.Corrupt("a role is malformed");
-    Role& role = users.roles[stored.name()];
+    Role role;
     for (const authpb::Permission& each : stored.keypermission()) {
       role.permissions.push_back({each.permtype(), each.key(), each.range_end()});
     }
@@ -246,6 +246,7 @@ absl::Status EtcdReader::ReadRoles(Users& users, uint64_t& bytes) {
       std::ranges::sort(role.permissions, {}, &Permission::key);
     }
     UpdateRanges(role);
+    users.roles.Set(name, std::move(role));
     return absl::OkStatus();
   };
   return bolt_.Visit(kRoleBucket, read).status();

@@ -100,7 +100,7 @@ absl::Status StateBuilder::ReplaceLeases(const std::vector<Lease>& leases) {
   return absl::OkStatus();
 }
 
-void StateBuilder::SetUsers(const Users& users) { batch_->SetMetadata(kUsersRow, Encode(users)); }
+void StateBuilder::SetUsers(const Users& users) { WriteUsers(*batch_, {}, users); }
 
 absl::Status StateBuilder::SetQuotas(const Quotas& limits) {
   if (limits.size() == 0) return absl::OkStatus();

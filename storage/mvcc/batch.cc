@@ -351,7 +351,7 @@ void Batch::SetSession(uint64_t id, std::optional<std::string> row) {
   sessions_.insert_or_assign(id, std::move(row));
 }
 
-void Batch::SetMetadata(std::string_view name, std::string value) {
+void Batch::SetMetadata(std::string_view name, std::optional<std::string> value) {
   metadata_.insert_or_assign(std::string(name), std::move(value));
 }
 
@@ -460,7 +460,9 @@ Batch::Rows Batch::EncodeRows(const WrittenKeys& written, WriteSet empty) const 
     session ? writes.Put(SessionKey(id), *session) : writes.Delete(SessionKey(id));
   }
   EncodeChanges(rows);
-  for (const auto& [name, value] : metadata_) writes.Put(MetadataKey(name), value);
+  for (const auto& [name, value] : metadata_) {
+    value ? writes.Put(MetadataKey(name), *value) : writes.Delete(MetadataKey(name));
+  }
   return rows;
 }
 

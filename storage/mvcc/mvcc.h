@@ -221,6 +221,10 @@ class View {
       const std::function<absl::Status(uint64_t id, std::string_view row)>& visit) const;
   // Returns a metadata row (Batch::SetMetadata) from the snapshot.
   absl::StatusOr<std::optional<std::string>> GetMetadata(std::string_view name) const;
+  // Visits the metadata rows whose names start with `prefix`, in order. `name` omits the prefix.
+  absl::Status VisitMetadata(
+      std::string_view prefix,
+      const std::function<void(std::string_view name, std::string_view row)>& visit) const;
 
   // Returns the changes from revision `first` through the view's revision. Stops once the result
   // has `events_max` events or `bytes_max` bytes, but never splits a revision, so it may exceed
@@ -352,7 +356,7 @@ class Batch {
 
   void SetCompacted(Revision revision) { state_.compacted = revision; }
   void SetTime(int64_t time_ms) { state_.time_ms = time_ms; }
-  void SetMetadata(std::string_view name, std::string value);
+  void SetMetadata(std::string_view name, std::optional<std::string> value);  // nullopt deletes.
   bool changes_metadata() const { return !metadata_.empty(); }
   // Ends the current command, and increments the revision if the command changed a key.
   void Finish();
@@ -410,7 +414,7 @@ class Batch {
   // Whether the quota definitions changed. Commit must then write kQuotasRow at once, because only
   // quota usage can be recovered from the history.
   bool changes_quotas_ = false;
-  std::map<std::string, std::string, std::less<>> metadata_;
+  std::map<std::string, std::optional<std::string>, std::less<>> metadata_;
   std::map<int64_t, std::optional<Lease>> leases_;  // The changed leases. nullopt means erased.
   std::map<uint64_t, std::optional<std::string>> sessions_;
   size_t lease_count_ = 0;

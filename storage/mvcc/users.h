@@ -1,10 +1,8 @@
-// Value types for the stored users, roles and token signing key. They share a single metadata row
-// that is rewritten on every change, which is why their total size is limited.
+// The users, roles and token signing key, and the metadata rows that store them.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
-#include <map>
 #include <optional>
 #include <set>
 #include <string>
@@ -13,9 +11,11 @@
 
 #include "absl/status/statusor.h"
 #include "storage/mvcc/keys.h"
+#include "storage/mvcc/shared_map.h"
 
 namespace kv {
 
+class Batch;
 class View;
 
 inline constexpr size_t kUsersBytesMax = size_t{4} << 20;  // An encoded user takes about 100 bytes.
@@ -56,20 +56,38 @@ struct SigningKey {
   uint64_t removed_members = 0;
 };
 
+// The size that one user or role adds to Encode(Users).
+size_t EncodedBytes(std::string_view name, const User& user);
+size_t EncodedBytes(std::string_view name, const Role& role);
+
+// Copying takes constant time.
 struct Users {
   bool enabled = false;
   uint64_t revision = 1;           // As in etcd, every change except AuthEnable increments it.
   uint64_t disabled_revision = 0;  // The last AuthDisable's revision. Older tokens are invalid.
-  std::map<std::string, User, std::less<>> users;
-  std::map<std::string, Role, std::less<>> roles;
+  SharedMap<User> users;
+  SharedMap<Role> roles;
   SigningKey signing_key;
+  bool has_separate_rows = false;  // Whether each user and role is stored in its own row.
 
-  const User* Find(std::string_view name) const;  // Returns null if there is no such user.
+  // Returns null if there is no such user.
+  const User* Find(std::string_view name) const { return users.Find(name); }
 };
 
-inline constexpr std::string_view kUsersRow = "users";  // The name of the metadata row.
+// The encoding that kUsersBytesMax limits and View::HashState covers, so it must not change.
 std::string Encode(const Users& state);
+size_t EncodedBytes(const Users& state);  // Encode(state).size(), in constant time.
 std::optional<Users> DecodeUsers(std::string_view bytes);  // Returns nullopt for malformed bytes.
-absl::StatusOr<Users> UsersOf(const View& state);  // Reads kUsersRow, and may block on the disk.
+
+// From this cluster version on, each user and role is stored in its own row.
+inline constexpr uint32_t kSeparateUserRowsVersion = 5;
+
+// Writes the rows in which `after` differs from `before`, which must be what is stored so far. With
+// `after.has_separate_rows` unset, that is one row with everything.
+void WriteUsers(Batch& batch, const Users& before, const Users& after);
+// These may block on the disk. EncodedUsersOf returns Encode(UsersOf(state)) without decoding
+// anything, or an empty string if the users have never been written.
+absl::StatusOr<Users> UsersOf(const View& state);
+absl::StatusOr<std::string> EncodedUsersOf(const View& state);
 
 }  // namespace kv

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "storage/db/scan_cache.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
@@ -216,6 +217,16 @@ absl::Status View::VisitSessions(
 
 absl::StatusOr<std::optional<std::string>> View::GetMetadata(std::string_view name) const {
   return data_->Get(MetadataKey(name));
+}
+
+absl::Status View::VisitMetadata(
+    std::string_view prefix,
+    const std::function<void(std::string_view name, std::string_view row)>& visit) const {
+  const std::string first = MetadataKey(prefix);
+  const std::string end = EndOfPrefix(first);
+  const auto rows = data_->Scan(first, end);
+  for (; rows->Valid(); rows->Next()) visit(rows->key().substr(first.size()), rows->value());
+  return rows->status();
 }
 
 KeyIterator View::NewIterator(const KeyRange& range, Direction direction) const {
@@ -553,8 +564,8 @@ absl::StatusOr<uint32_t> View::HashLeasesAndUsers(uint32_t hash) const {
     hash = Crc32c(row, Crc32c(SessionKey(id), hash));
     return absl::OkStatus();
   }));
-  ASSIGN_OR_RETURN(const std::optional<std::string> users, GetMetadata(kUsersRow));
-  return Crc32c(users.value_or(""), hash);
+  ASSIGN_OR_RETURN(const std::string users, EncodedUsersOf(*this));
+  return Crc32c(users, hash);
 }
 
 absl::StatusOr<uint32_t> View::HashAttached(uint32_t hash) const {

@@ -16,7 +16,7 @@ namespace {
 // Returns the number of the file whose users `state` has, or 0 if it has no users.
 int FileNumberOf(const Users& state) {
   if (state.users.empty()) return 0;
-  const std::string number = state.roles.at("kvd:declared:shop").permissions.at(0).key;
+  const std::string number = state.roles.Copy("kvd:declared:shop").permissions.at(0).key;
   REQUIRE(state.users.size() == 2);
   REQUIRE(IsDeclared(state, "user" + number));
   return std::stoi(number);

@@ -87,7 +87,9 @@ def test_a_state_and_its_copy_do_not_outvote_the_right_member(new_cluster):
     cluster.kvctl("put", "k", "new")
 
 
-@pytest.mark.parametrize("part", ["users", "lease", "quotas", "attachment", "revision", "compacted", "session"])
+@pytest.mark.parametrize(
+    "part", ["users", "role/r", "lease", "quotas", "attachment", "revision", "compacted", "session"]
+)
 def test_a_member_is_repaired_if_only_this_part_differs(new_cluster, part):
     cluster = new_cluster(3, [OFTEN]).start()
     cluster.kvctl("role", "add", "r")

@@ -108,6 +108,25 @@ def test_the_data_directory_opens_and_continues_its_backup(version, folder, memb
         assert_same(answers(Store(restored.members[0])), expected, "a new snapshot")
 
 
+@each_release
+def test_the_users_survive_the_move_to_separate_rows(version, folder, member):
+    recorded = install(version, folder, member)
+    old_range = restorable_range(folder)
+    member.cluster.flags += backup_flags(folder)
+    member.start()
+    await_raised(member.cluster)
+    for change in "add", "delete":
+        member.cluster.kvctl("role", change, "newcomer")
+
+    member.stop()
+    member.start()
+    store = assert_opens(member, recorded)
+    expected = answers(store)
+    assert_backup_continues(member.cluster, store, folder, old_range, expected)
+    with restoring(KVD, store.save(folder / "new.db")) as restored:
+        assert_same(answers(Store(restored.members[0])), expected, "a new snapshot")
+
+
 @pytest.mark.core
 @each_release
 def test_kvd_restores_the_snapshot_and_the_backup(version, folder):

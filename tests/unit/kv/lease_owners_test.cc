@@ -82,7 +82,7 @@ TEST_CASE("the machine enforces the share of leases within a batch, except for r
   while (id < 499'999) batch.SetLease({.id = ++id, .owner = "ann"});
   Users users;
   users.enabled = true;
-  users.users["ann"].roles = {"shop"};
+  users.users.Set("ann", {.password_hash = {}, .roles = {"shop"}});
   const auto grant = [&](const std::string& user) {
     const std::string bytes = GrantCommandOf(user, ++id);
     const CommandView command = ReadCommand(bytes).value_or(CommandView());
@@ -94,7 +94,7 @@ TEST_CASE("the machine enforces the share of leases within a batch, except for r
   batch.EraseLease(1);
   CHECK(grant("ann").ok());
   CHECK(grant("bob").ok());
-  users.users["ann"].roles = {kRoot};
+  users.users.Set("ann", {.password_hash = {}, .roles = {kRoot}});
   CHECK(grant("ann").ok());
 }
 

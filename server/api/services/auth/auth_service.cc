@@ -76,10 +76,10 @@ struct AuthReader {
   absl::Status Fill(const pb::AuthRoleGetRequest& request,
                     pb::AuthRoleGetResponse& response) const {
     if (!permissions.HasRole(request.role())) RETURN_IF_ERROR(permissions.CheckRoot());
-    const auto role = state.roles.find(request.role());
-    if (role == state.roles.end()) return ToStatus(Error::kRoleNotFound);
+    const Role* role = state.roles.Find(request.role());
+    if (role == nullptr) return ToStatus(Error::kRoleNotFound);
     const std::vector<Permission> all = {{authpb::Permission::READWRITE, "", std::string(1, '\0')}};
-    for (const Permission& each : request.role() == kRoot ? all : role->second.permissions) {
+    for (const Permission& each : request.role() == kRoot ? all : role->permissions) {
       authpb::Permission* added = response.add_perm();
       added->set_permtype(static_cast<authpb::Permission::Type>(each.type));
       added->set_key(each.key);
@@ -270,8 +270,8 @@ void AuthService::ChangeWithHash(const Call& call, Kind kind, Request request, C
   passwords_.Hash(call, std::move(*request.mutable_password()), std::move(change));
 }
 
-// Proposes a change to the users or roles. Each change rewrites all of them, so its throttle cost
-// is high enough that only one runs at a time.
+// Proposes a change to the users or roles. Some changes, such as deleting a role, visit all of
+// them, so the throttle cost is high enough that only one runs at a time.
 void AuthService::Change(const Call& call, Kind kind, std::string body, Changed done) {
   absl::Status status = CheckEntryBytes(body.size(), parts_.options.request_bytes_max);
   if (!status.ok()) return std::move(done)(std::move(status));

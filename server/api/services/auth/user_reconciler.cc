@@ -288,7 +288,7 @@ Task<> UserReconciler::Propose(const Users& state, const UserDeclaration& change
   // Check the size here, because the state machine limits only the commands of clients.
   Users after = state;
   CO_RETURN_IF_ERROR(DeclareUsers(after, changes));
-  if (kv::Encode(after).size() > std::max(kUsersBytesMax, kv::Encode(state).size())) {
+  if (EncodedBytes(after) > std::max(kUsersBytesMax, EncodedBytes(state))) {
     co_return FailedPrecondition(
         "users and roles would exceed the limit of {} bytes; delete some first", kUsersBytesMax);
   }

@@ -122,6 +122,16 @@ absl::Status RateError(const Quota& quota) {
       quota.writes_per_second);
 }
 
+absl::Status NoOpRateError(const Quota& quota, int64_t no_ops_per_second) {
+  return WithReason(
+      ErrorDetails::REASON_RATE_LIMITED,
+      QuotaError(quota.prefix,
+                 fmt::format("it allows {} deletions per second that find nothing to delete",
+                             no_ops_per_second),
+                 "retry later", "--writes-per-second"),
+      no_ops_per_second);
+}
+
 absl::Status HideQuotaUsage(const Permissions& permissions, absl::Status error) {
   const std::optional<std::string> prefix = kQuotaExceededTag.SubjectOf(error);
   const std::optional<std::string> flag = kQuotaUsageTag.SubjectOf(error);

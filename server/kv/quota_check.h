@@ -39,6 +39,7 @@ absl::Status CheckQuotas(const Quotas& quotas, const ReadSource& source, const W
 // Returns RateError if any put is under a rate-limited prefix.
 absl::Status CheckNoRateApplies(const Quotas& quotas, const Writes& writes);
 absl::Status RateError(const Quota& quota);
+absl::Status NoOpRateError(const Quota& quota, int64_t no_ops_per_second);
 
 // Usage reveals how many keys a prefix has, so it takes an observer or permission to read them all.
 bool MaySeeQuotaUsage(const Permissions& permissions, const std::string& prefix);

@@ -4,6 +4,9 @@
 // commands that pass through it, so followers don't forward a flood and the leader limits the
 // cluster-wide total. Buckets aren't replicated, so a failover allows one extra burst. Used only on
 // the Raft loop.
+//
+// A deletion with a write_id enters the log even if it finds nothing to delete. Such no-ops have a
+// second, larger bucket, so that they can neither flood the log nor use up the tokens for puts.
 #pragma once
 
 #include <string>
@@ -22,7 +25,8 @@ class KvStore;
 enum class OverRate : uint8_t { kRefuse, kMark };
 
 // Returns a command suffix that lists the puts to charge, so that the Raft loop doesn't have to
-// parse the request. The suffix is empty if no rate limit applies.
+// parse the request. The suffix is empty if no rate limit applies. A demand for zero puts stands
+// for a no-op.
 std::string EncodeRateCharges(const Quotas& quotas, const QuotaDemands& demands, OverRate action);
 
 class RateLimiter {
@@ -38,8 +42,12 @@ class RateLimiter {
     double taken = 0;  // Tokens used and not yet refilled, as of `at`.
     absl::Duration at;
   };
+  struct Buckets {
+    Bucket puts;
+    Bucket no_ops;
+  };
   const KvStore* store_;
-  std::unordered_map<std::string, Bucket> buckets_;  // By prefix.
+  std::unordered_map<std::string, Buckets> buckets_;  // By prefix.
 };
 
 }  // namespace kv

@@ -215,11 +215,12 @@ absl::StatusOr<AdmittedWrite> WriteAdmission<Request>::AdmitByDryRun(const View&
   RETURN_IF_ERROR(CheckQuotas(quotas, ReadSource(view), dry_run.writes));
   const bool is_no_op = only_deletes && dry_run.deletion_bytes == 0;
   if (is_no_op && needs_log) {
-    // This no-op has to go into the log, so it counts against the rate limits like a put.
+    // This no-op has to go into the log, so it needs a limit. A demand without puts counts
+    // against the separate rate for no-ops.
     for (const KeyRange& range : all.deletions) {
       const std::optional<size_t> quota = quotas.FindOverlap(range);
       if (quota && std::ranges::count(demands, *quota, &QuotaDemand::quota) == 0) {
-        demands.push_back({.quota = *quota, .puts = 1});
+        demands.push_back({.quota = *quota});
       }
     }
   }

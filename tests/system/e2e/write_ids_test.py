@@ -121,6 +121,23 @@ def test_a_rate_limit_turns_only_one_attempt_away(client):
     assert [client.do(KV + "Increment", **limited).value for _ in range(2)] == [len(applied) + 1] * 2
 
 
+@pytest.mark.parametrize(
+    "method, target",
+    [
+        ("Delete", {"key": "free/missing"}),
+        ("DeletePrefix", {"prefix": "free/missing/"}),
+        ("Batch", {"writes": [{"delete": {"key": "free/missing"}}]}),
+    ],
+)
+def test_deleting_nothing_leaves_the_write_rate_to_puts(new_cluster, method, target):
+    client = Client(new_cluster(1).start().members[0])
+    set_quota(client, "free/", writes_per_second=1)
+    ids = write_ids(client)
+    for _ in range(50):
+        client.do(KV + method, write_id=next(ids), **target)
+    client.do(KV + "Put", key="free/key")
+
+
 @pytest.mark.parametrize("limit", [{"keys": 1}, {"bytes": 1500}], ids=["keys", "bytes"])
 def test_a_retry_of_the_write_that_filled_a_quota_succeeds(client, limit):
     prefix = f"{next(iter(limit))}/"

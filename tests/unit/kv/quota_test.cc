@@ -118,5 +118,23 @@ TEST_CASE_METHOD(QuotaFixture, "quota: a rate allows a burst of one second, and 
   CHECK(absl::IsResourceExhausted(Run(toggle)));
 }
 
+TEST_CASE_METHOD(QuotaFixture, "quota: no-ops have a rate of their own, which counts their size") {
+  REQUIRE(Set({.prefix = "a", .writes_per_second = 4}).ok());
+  RateLimiter limiter(&store());
+  const auto admitted = [&](std::string command, double second) {
+    int count = 0;
+    while (count < 5000 && limiter.Admit(command, absl::Seconds(second)).ok()) ++count;
+    return count;
+  };
+  const auto no_op = [&](const std::string& key) {
+    return Command(Delete(key)) +
+           EncodeRateCharges(*store().quotas(), {QuotaDemand{.quota = 0}}, OverRate::kRefuse);
+  };
+  CHECK(admitted(no_op("a"), 100) == 1000);
+  CHECK(admitted(Command(Put("a")), 100) == 4);
+  CHECK(admitted(no_op("a"), 100.5) == 500);
+  CHECK(admitted(no_op(std::string(10'000, 'a')), 200) == 100);
+}
+
 }  // namespace
 }  // namespace kv

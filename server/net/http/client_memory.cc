@@ -19,6 +19,9 @@ constexpr int64_t kSlowReaderWeight = 8;
 // much memory as the response itself.
 constexpr int64_t kTinyBytes = 4 << 10;
 constexpr int64_t kSmallBytes = 64 << 10;
+// A connection passes others only while it has at most this much unread, so a stalled one gains
+// little.
+constexpr int64_t kPassingUnreadBytesMax = 512 << 10;
 constexpr size_t kWaitingCallBytes = 2 << 10;
 
 }  // namespace
@@ -32,6 +35,11 @@ void MemoryBudget::Review() {
   const bool response_waited = response_waited_.exchange(false);
   if (response_waited) Enforce(/*evict_slow_readers=*/true);
   const MutexLock lock(mutex_);
+  // A crowd begins to wait within a few reviews, so only a few of its connections get to pass.
+  if (const int64_t newest = newest_waiter_.exchange(-1); newest >= 0) {
+    const auto waiter = std::ranges::find(connections_, newest, &ConnectionMemory::serial_);
+    if (waiter != connections_.end()) (*waiter)->may_pass_ = true;
+  }
   std::erase_if(clients_, [](const auto& client) { return client.second.use_count() == 1; });
 }
 
@@ -194,7 +202,7 @@ void ConnectionMemory::ResizeResponse(int64_t before, int64_t after) {
   budget_->CountResponses(client_responses_.get(), old_class, -before);
 }
 
-bool ConnectionMemory::HasRoom(size_t bytes) {
+bool ConnectionMemory::HasRoom(size_t bytes, ResponseKind kind) {
   MemoryBudget& budget = *budget_;
   const auto wanted = static_cast<int64_t>(bytes);
   if (wanted <= std::min(kTinyBytes, budget.bytes_max_ / 64)) return true;
@@ -205,11 +213,20 @@ bool ConnectionMemory::HasRoom(size_t bytes) {
   const int64_t own = (*client)[size_class];
   const int64_t reserve = budget.bytes_max_ / kResponseShareDivisor;
   const int64_t fair_share = reserve / (std::max(budget.recipients_[size_class].load(), 0) + 1);
-  if (own + wanted <= fair_share) return true;
-  // `own` is also part of the total, so it counts twice: the more a client holds, the sooner it
-  // waits (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
+  // `own` is also part of the total, so it counts again: the more a client holds, the sooner it
+  // waits (Choudhury and Hahne, "Dynamic queue length thresholds", 1998). If nothing else uses the
+  // budget, a client's replies wait once it holds 1/5 of the budget. Its events wait at 1/8, or at
+  // 1/6 if they may pass.
+  const bool is_events = kind == ResponseKind::kEvents;
+  const bool passes = may_pass_ && response_bytes() <= kPassingUnreadBytesMax;
+  const int64_t penalty = is_events ? own * (passes ? 3 : 5) / 2 : own;
   const int64_t room = std::max((budget.bytes_max_ - budget.held_bytes()) / 2, reserve);
-  if (own + budget.responses_[size_class] <= room) return true;
+  const bool fits = own + wanted <= fair_share || penalty + budget.responses_[size_class] <= room;
+  if (is_events && !may_pass_) {
+    const bool waited_before = events_wait_.exchange(!fits);
+    if (!fits && !waited_before) budget.newest_waiter_ = serial_;
+  }
+  if (fits) return true;
   waited_ = true;
   budget.response_waited_ = true;
   return false;

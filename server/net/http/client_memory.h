@@ -6,7 +6,9 @@
 // user, or to its address if authentication is off. The rules:
 //
 // 1. A response waits if responses already take half of the free memory, unless its client is below
-//    its fair share (HasRoom). While responses wait, slow readers are disconnected.
+//    its fair share (HasRoom). While responses wait, slow readers are disconnected. A crowd of
+//    stalled watchers would take all the memory that this frees, round after round, so events wait
+//    sooner than replies, and a watcher that starts to wait after the crowd may pass it.
 // 2. When a response waits or the budget is full, anonymous connections are closed first, until
 //    half of the budget is free or they hold only 1/16 of it.
 // 3. If the budget is still full, the client that holds the most loses a call or a connection.
@@ -30,6 +32,9 @@ namespace kv::api {
 
 class ConnectionMemory;
 
+// A reply answers a request, while events are sent to watchers whether or not they still read.
+enum class ResponseKind { kReply, kEvents };
+
 // The memory of all connections together. Thread-safe.
 class MemoryBudget {
  public:
@@ -37,8 +42,9 @@ class MemoryBudget {
 
   // Adds `bytes`, which may be negative, and enforces rules 2 and 3 if the budget is then exceeded.
   void Add(int64_t bytes);
-  // Evicts slow readers if any response has had to wait for memory. Call it about once a second, or
-  // 20 times a second while has_many_responses() is true.
+  // Evicts slow readers if any response has had to wait for memory, and lets the connection whose
+  // events last began to wait pass the others. Call it about once a second, or 20 times a second
+  // while has_many_responses() is true.
   void Review();
 
   int64_t held_bytes() const { return held_bytes_.load(std::memory_order_relaxed); }
@@ -71,6 +77,8 @@ class MemoryBudget {
   // The number of clients with unread responses, per size class.
   std::array<std::atomic<int>, 2> recipients_{};
   std::atomic<bool> response_waited_ = false;  // A response has had to wait since the last Review.
+  // The serial number of the connection whose events last began to wait. Review resets it to -1.
+  std::atomic<int64_t> newest_waiter_ = -1;
   std::atomic<int64_t> connections_opened_ = 0;
   Mutex mutex_;
   // The connections that may be told to free memory. One that has been told is left out until it
@@ -117,7 +125,7 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   int64_t response_bytes() const { return responses_[0] + responses_[1] + shared_bytes_; }
   // Whether a response of this size may be built now; if not, retry in a few milliseconds. Nothing
   // is reserved, so each thread that builds responses can overshoot the limit by one response.
-  bool HasRoom(size_t bytes);
+  bool HasRoom(size_t bytes, ResponseKind kind = ResponseKind::kReply);
   // Whether HasRoom has returned false since the last call.
   bool TakeWaited() { return waited_.exchange(false); }
   // Whether a response of this size should wait until the client has read its earlier responses.
@@ -149,6 +157,8 @@ class ConnectionMemory : public std::enable_shared_from_this<ConnectionMemory> {
   std::atomic<bool> anonymous_ = true;
   std::atomic<bool> keeps_reading_ = true;
   std::atomic<bool> waited_ = false;
+  std::atomic<bool> events_wait_ = false;
+  std::atomic<bool> may_pass_ = false;  // Its events may pass those of its client's other watchers.
   std::atomic<Reason> reason_ = Reason::kLargestHolder;
   std::atomic<int64_t> loop_bytes_ = 0;
   std::atomic<int64_t> service_bytes_ = 0;
@@ -190,7 +200,9 @@ class HeldMemory {
 
   // The next three functions query the call's ConnectionMemory and may run concurrently with
   // Resize.
-  bool HasRoom(size_t bytes) const { return call_ == nullptr || call_->connection->HasRoom(bytes); }
+  bool HasRoom(size_t bytes, ResponseKind kind = ResponseKind::kReply) const {
+    return call_ == nullptr || call_->connection->HasRoom(bytes, kind);
+  }
   // Whether the service may build a response of this size now.
   bool MayRespond(size_t bytes) const {
     return call_ == nullptr || (!call_->connection->IsBusy(bytes) && HasRoom(bytes));

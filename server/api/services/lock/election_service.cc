@@ -106,7 +106,9 @@ class ElectionService::Observer final : public WaitingCall,
 
   bool follows_changes() const override { return true; }
   bool full() const override { return full_.load(); }
-  bool HasRoom(size_t bytes) const override { return own_memory_.HasRoom(bytes); }
+  bool HasRoom(size_t bytes) const override {
+    return own_memory_.HasRoom(bytes, ResponseKind::kEvents);
+  }
 
   bool OnEvent(Revision store, const SharedEvent& event) override {
     if (event.deletion()) {

@@ -162,7 +162,9 @@ class WatchService::Sender : public WaitingCall,
 
   bool follows_changes() const override { return true; }
   bool full() const override { return full_; }
-  bool HasRoom(size_t bytes) const override { return queue_memory_.HasRoom(queued_bytes_ + bytes); }
+  bool HasRoom(size_t bytes) const override {
+    return queue_memory_.HasRoom(queued_bytes_ + bytes, ResponseKind::kEvents);
+  }
 
   void NameClient(LaggingWatcher& watcher) const override {
     watcher.address = address_;

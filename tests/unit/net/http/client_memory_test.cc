@@ -114,6 +114,38 @@ TEST_CASE("a crowd's responses wait for room, nobody loses, and other sizes pass
   CHECK(connections.TakeLosers().empty());
 }
 
+TEST_CASE("a late watcher passes its client's waiting watchers, as long as it reads") {
+  Connections connections(350 * kMib);
+  const auto has_room = [&](size_t number) {
+    return connections[number].HasRoom(kMib, ResponseKind::kEvents);
+  };
+  const size_t early = connections.Open(1, 0);
+  while (has_room(early)) connections.OpenWithResponses(1, kMib);
+  const size_t late = connections.Open(1, 0);
+  CHECK_FALSE(has_room(late));
+  for (int review = 0; review < 2; ++review) {
+    CHECK_FALSE(has_room(early));
+    connections.Review();
+    CHECK(has_room(late));
+  }
+  connections[late].ResizeResponse(0, kMib);
+  CHECK_FALSE(has_room(late));
+}
+
+TEST_CASE("any number of stalled watchers leave room for their client's replies") {
+  Connections connections(300 * kMib);
+  int64_t built = 0;
+  for (int i = 0; i < 300; ++i) {
+    const size_t watcher = connections.Open(1, 0);
+    if (!connections[watcher].HasRoom(kMib, ResponseKind::kEvents)) connections.Review();
+    if (!connections[watcher].HasRoom(kMib, ResponseKind::kEvents)) continue;
+    connections.OpenWithResponses(1, kMib);
+    built += kMib;
+  }
+  CHECK(built == 51 * kMib);
+  CHECK(connections[connections.Open(1, 0)].HasRoom(10 * kMib));
+}
+
 TEST_CASE("a client below its fair share never waits, whatever the others hold") {
   Connections connections(320 * kMib);
   connections.Open(1, 100 * kMib);

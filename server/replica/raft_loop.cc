@@ -68,7 +68,7 @@ void RaftLoop::RunSomeAnswers() {
     answered += answers_.front().first;
     std::move(answers_.front().second)();
     answers_.pop_front();
-  } while (!answers_.empty() && answered < kAnswersMax && Now() < until);
+  } while (!answers_.empty() && answered + answers_.front().first <= kAnswersMax && Now() < until);
   answers_delayed_.store(!answers_.empty(), std::memory_order_relaxed);
   if (!answers_.empty()) WakeUp();
 }

@@ -146,13 +146,17 @@ void RecordCache::Prefetch(std::span<const std::string_view> keys) {
     for (const uint64_t hash : hashes) {
       const Shard& shard = ShardOf(hash);
       const MutexLock lock(shard.mutex);
-      const Slot& slot = shard.slots[hash & (shard.slots.size() - 1)];
-      if (!is_entry_pass) {
-        __builtin_prefetch(&slot);
-      } else if (slot.entry != nullptr && slot.hash == static_cast<uint32_t>(hash)) {
-        const auto* const entry = reinterpret_cast<const char*>(slot.entry.get());
-        for (size_t at = 0; at < kEntryBytes; at += kLine) __builtin_prefetch(entry + at);
+      const size_t mask = shard.slots.size() - 1;
+      size_t place = hash & mask;
+      __builtin_prefetch(&shard.slots[place]);
+      if (!is_entry_pass) continue;
+      while (shard.slots[place].entry != nullptr &&
+             shard.slots[place].hash != static_cast<uint32_t>(hash)) {
+        place = (place + 1) & mask;
       }
+      const auto* const entry = reinterpret_cast<const char*>(shard.slots[place].entry.get());
+      if (entry == nullptr) continue;
+      for (size_t at = 0; at < kEntryBytes; at += kLine) __builtin_prefetch(entry + at);
     }
   }
 }

@@ -1,4 +1,4 @@
-// Compares the hand-written decoders with protobuf's.
+// Compares the hand-written encoders and decoders with protobuf's.
 #include "server/kv/command.h"
 
 #include <catch2/catch_test_macros.hpp>
@@ -25,6 +25,23 @@ TEST_CASE("a command is decoded as it was encoded") {
   CHECK(view->body == "body");
   CHECK(view->body.data() >= bytes.data());
   CHECK(view->body.data() < bytes.data() + bytes.size());
+}
+
+TEST_CASE("a command is encoded as protobuf would encode it, with little spare memory") {
+  for (const size_t body_bytes : {0U, 1U, 127U, 128U, 100'000U}) {
+    for (const Principal& principal : {Principal(), Principal{std::string(200, 'u'), UINT64_MAX}}) {
+      kvd::internal::Command expected;
+      expected.set_kind(kvd::internal::TXN);
+      expected.set_min_version(3);
+      expected.set_body(std::string(body_bytes, 'b'));
+      expected.set_user(principal.user);
+      expected.set_auth_revision(principal.revision);
+      const std::string encoded =
+          WithPrincipal(EncodeCommand(kvd::internal::TXN, expected.body(), 3), principal);
+      CHECK(encoded == expected.SerializeAsString());
+      CHECK(encoded.capacity() < encoded.size() + 32);
+    }
+  }
 }
 
 TEST_CASE("a command of an unknown kind can be decoded") {

@@ -739,6 +739,28 @@ TEST_CASE("writes fill half of the cache, and reads fill all of it") {
   CHECK(cache.bytes() > kBytes / 100 * 99);
 }
 
+TEST_CASE("updates may fill borrowed memory, and the cache gives it back at once") {
+  constexpr size_t kBytes = size_t{1} << 20;
+  RecordCache cache(kBytes);
+  cache.SetLimit(kBytes, /*borrowed=*/2 * kBytes);
+  for (uint64_t key = 0; key < 30'000; ++key) cache.Set(Key(key), RecordAt(1, 100), 1);
+  CHECK(cache.bytes() > 2 * kBytes);
+  CHECK(cache.bytes() <= 2 * kBytes + kBytes / 2);
+  cache.SetLimit(kBytes);
+  CHECK(cache.bytes() <= kBytes);
+}
+
+TEST_CASE("a record that shrinks frees its memory in the cache") {
+  RecordCache cache(size_t{1} << 20);
+  cache.Set("k", RecordAt(1, 1000), 1);
+  for (Revision revision = 2; revision <= 1000; ++revision) {
+    const auto bytes = static_cast<size_t>(1001 - revision);
+    cache.Set("k", RecordAt(revision, bytes), revision);
+    REQUIRE(cache.Find("k").value().record->value.size() == bytes);
+  }
+  CHECK(cache.bytes() < 200);
+}
+
 TEST_CASE("a keyed hash depends on its secret") {
   // The test vector in appendix A of the SipHash paper.
   const std::string_view message("\0\1\2\3\4\5\6\7\10\11\12\13\14\15\16", 15);

@@ -321,6 +321,17 @@ TEST_CASE("a restarted member replays the entries that its machine had not flush
   CHECK(cluster.runtime.RunUntil([&] { return cluster.machine(1).commands() == before; }));
 }
 
+TEST_CASE("many small entries are flushed before they reach the limit in bytes") {
+  constexpr Index kEntries = 25'000;
+  Cluster cluster({1});
+  REQUIRE(cluster.AwaitLeader() == 1);
+  for (Index i = 0; i < kEntries; ++i)
+    cluster.replica(1).Propose("a", absl::Seconds(5), [](auto) {});
+  REQUIRE(cluster.runtime.RunUntil([&] { return cluster.machine(1).applied().index > kEntries; }));
+  cluster.runtime.RunFor(absl::Seconds(1));
+  CHECK(cluster.machine(1).Durable()->index > kEntries / 2);
+}
+
 TEST_CASE("a read on any member waits until that member has applied all acknowledged writes") {
   Cluster cluster({1, 2, 3});
   MemberId leader = cluster.AwaitLeader();

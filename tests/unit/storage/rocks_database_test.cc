@@ -444,6 +444,21 @@ TEST_CASE("readers and a writer work concurrently") {
   CHECK_FALSE(torn);
 }
 
+TEST_CASE("the block cache lends the memory that it does not use, and takes it back as it grows") {
+  constexpr size_t kCacheBytes = size_t{16} << 20;
+  FaultDisk disk(DiskImage(), FaultDisk::Trace::kNone);
+  DatabaseOptions options = Options(false);
+  options.block_cache_bytes = kCacheBytes;
+  const auto database = OpenRocksDatabase(disk.env(), "/db", options).value();
+  for (int i = 0; i < 12'000; ++i) Put(*database, std::to_string(i), std::string(1000, 'v'));
+  REQUIRE(database->Flush().ok());
+  const size_t lent = database->SetCacheSize(CacheSize::kFull);
+  CHECK(lent > kCacheBytes / 4);
+  for (int i = 0; i < 12'000; ++i) REQUIRE(database->Prefetch(std::to_string(i)));
+  CHECK(database->Memory().caches + lent <= kCacheBytes);
+  CHECK(database->SetCacheSize(CacheSize::kFull) < lent / 4);
+}
+
 TEST_CASE("the database works on the real file system and keeps no log of its own") {
   const std::string root = "/tmp/kvd_rocks_test." + std::to_string(getpid());
   rocksdb::Env* env = rocksdb::Env::Default();

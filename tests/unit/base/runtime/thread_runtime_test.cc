@@ -10,10 +10,13 @@
 #include <future>
 #include <map>
 #include <memory>
+#include <ranges>
 #include <set>
 #include <string>
 #include <thread>
 #include <vector>
+
+#include "base/runtime/loop_handle.h"
 
 namespace kv {
 namespace {
@@ -303,6 +306,50 @@ TEST_CASE("an inline run leaves most of a long queue to the loop's own thread, i
     done.get_future().wait();
     CHECK(inline_runs <= 2);
     CHECK(std::ranges::is_sorted(order));
+  }
+}
+
+TEST_CASE("a dispatched task borrows the caller's thread, but what it posts does not") {
+  ThreadRuntime runtime;
+  const std::unique_ptr<Loop> sequence = runtime.NewSequence("test");
+  LoopHandle handle;
+  handle.Open(sequence.get());
+  std::thread::id first;
+  std::promise<std::thread::id> second;
+  handle.Dispatch([&] {
+    sequence->AssertCurrent();
+    first = std::this_thread::get_id();
+    handle.Dispatch([&] { second.set_value(std::this_thread::get_id()); });
+  });
+  CHECK(first == std::this_thread::get_id());
+  CHECK(second.get_future().get() != std::this_thread::get_id());
+  sequence->Stop();
+  handle.Dispatch([] { FAIL("a stopped sequence ran a task"); });
+}
+
+TEST_CASE("dispatched and posted tasks run one at a time, in the order of each thread") {
+  ThreadRuntime runtime;
+  constexpr int kTasks = 5000;
+  const std::unique_ptr<Loop> loop = EachKindOfLoop(runtime);
+  LoopHandle handle;
+  handle.Open(loop.get());
+  std::vector<int> order;  // Each thread adds the numbers of its own parity.
+  const auto send = [&](int first) {
+    for (int i = first; i < kTasks; i += 2) {
+      const auto task = [&order, i] { order.push_back(i); };
+      i % 100 < 2 ? handle.Post(task) : handle.Dispatch(task);
+    }
+  };
+  std::thread other(send, 1);
+  send(0);
+  other.join();
+  std::promise<void> done;
+  handle.Post([&] { done.set_value(); });
+  done.get_future().wait();
+  REQUIRE(order.size() == kTasks);
+  for (const int parity : {0, 1}) {
+    CHECK(
+        std::ranges::is_sorted(order | std::views::filter([&](int i) { return i % 2 == parity; })));
   }
 }
 

@@ -22,6 +22,7 @@ option(KVD_INSTALL_CLIENT "Install kvd::client, its headers and the .proto files
 option(KVD_SIMULATION "Compile the coverage marks of base/coverage.h. Not for production." OFF)
 option(KVD_TESTS "Build the unit tests and the simulation. Needs KVD_SIMULATION and Catch2 3." OFF)
 option(KVD_FAST_BUILD "Optimize only the code that serves requests, and precompile headers." OFF)
+set(KVD_PGO "" CACHE STRING "Profile-guided optimization with clang 19: `use`, or `record` for tests/bench/train.py.")
 set(KVD_SANITIZE "" CACHE STRING "The sanitizers, as -fsanitize= takes them.")
 if(KVD_TESTS AND NOT KVD_SIMULATION)
   message(FATAL_ERROR "KVD_TESTS needs -DKVD_SIMULATION=ON. The preset `dev` sets both.")
@@ -129,6 +130,21 @@ target_compile_options(kv_flags INTERFACE
   $<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage -Wno-restrict -Wno-maybe-uninitialized>
   $<$<CXX_COMPILER_ID:GNU>:-Wno-cpp>)  # Debian 12's Abseil includes <ciso646>, which now has a #warning.
 
+# Applies KVD_PGO to TARGET. A function that has changed since the profile was recorded is compiled without it.
+function(kv_pgo TARGET)
+  if(NOT KVD_PGO OR NOT CMAKE_CXX_COMPILER_ID STREQUAL Clang OR NOT CMAKE_CXX_COMPILER_VERSION MATCHES "^19\\.")
+    return()
+  endif()
+  # The profile must not depend on the checkout's location.
+  target_compile_options(${TARGET} PRIVATE "SHELL:-mllvm -static-func-full-module-prefix=false")
+  if(KVD_PGO STREQUAL record)
+    target_compile_options(${TARGET} PRIVATE -fprofile-generate)
+    target_link_options(${TARGET} INTERFACE -fprofile-generate)
+  else()
+    target_compile_options(${TARGET} PRIVATE -fprofile-use=${PROJECT_SOURCE_DIR}/server/kvd.profdata -Wno-backend-plugin)
+  endif()
+endfunction()
+
 # Applies KVD_FAST_BUILD to TARGET. If UNOPTIMIZED is true, the speed of its code matters less than
 # the time to compile it. A third argument names another header to precompile.
 function(kv_fast_build TARGET UNOPTIMIZED)
@@ -162,13 +178,16 @@ endfunction()
 # Adds a module: the static library kv_NAME of the files SRCS, which links the libraries DEPS.
 # Below server/, NAME is the folder's path, such as api_services. DEPS are the libraries whose headers
 # the module includes, except for Abseil and fmt, which kv_base passes on.
-# COLD says that no ordinary request runs its code, so KVD_FAST_BUILD does not optimize it.
+# COLD says that no ordinary request runs its code, so KVD_FAST_BUILD does not optimize it, and KVD_PGO skips it.
 # COLD_SRCS are further files for which that holds.
 function(kv_module NAME)
   cmake_parse_arguments(ARG "COLD" "" "SRCS;COLD_SRCS;DEPS" ${ARGN})
   add_library(kv_${NAME} STATIC EXCLUDE_FROM_ALL ${ARG_SRCS})
   target_link_libraries(kv_${NAME} PUBLIC kv_flags ${ARG_DEPS})
   kv_fast_build(kv_${NAME} ${ARG_COLD})
+  if(NOT ARG_COLD)
+    kv_pgo(kv_${NAME})
+  endif()
   if(ARG_COLD_SRCS)  # A target has only one precompiled header, which depends on the optimization.
     add_library(kv_${NAME}_cold OBJECT EXCLUDE_FROM_ALL ${ARG_COLD_SRCS})
     target_link_libraries(kv_${NAME}_cold PRIVATE kv_flags ${ARG_DEPS})

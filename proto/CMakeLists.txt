@@ -28,6 +28,9 @@ function(kv_protos NAME)
   target_link_libraries(kv_${NAME} PUBLIC ${ARG_DEPS})
   # The files of messages have static variables with equal names.
   set_target_properties(kv_${NAME} PROPERTIES UNITY_BUILD OFF COMPILE_WARNING_AS_ERROR OFF)
+  if(NOT ARG_COLD)
+    kv_pgo(kv_${NAME})
+  endif()
   if(KVD_SANITIZE)  # Optimizing one of these files would take a minute.
     set(ARG_COLD ON)
   endif()

@@ -5,7 +5,8 @@ Usage: costs.py FOLDER [FLAG_OF_KVD...]. The profiles stay in FOLDER, for callgr
 A figure is the sum of a leader and a follower, with TLS and authentication. It excludes the kernel.
 These measures keep the speed of the machine out of it:
 
-- One client waits for each response and each event, so requests form no batches.
+- One client waits for each response and each event, so requests form no batches. Concurrent requests are sent in one
+  packet once the members sleep, so they form exactly one batch.
 - The cluster has two members. Each quorum needs the follower, so it cannot fall behind and catch up in a batch.
 - Polling is off, and the members' clocks stand still (stopped_clock.c). So no timer starts background work.
 - A figure is the median of several windows.
@@ -16,15 +17,16 @@ import pathlib
 import re
 import subprocess
 import sys
+import time
 
 from kvdtest.environment import BIN, TIMEOUT, clean_environment
-from kvdtest.grpc_client import Connection
+from kvdtest.grpc_client import DATA, Connection
 from kvdtest.protos import request_for
 from kvdtest.releases import await_raised
 from servers import Servers
 from timed_client import await_leader
 
-WINDOWS, REQUESTS = 5, 100
+WINDOWS, REQUESTS, CONCURRENT = 5, 100, 25
 VALUE = "v" * 256
 FLAGS = ["--election-timeout=3000", "--bcrypt-cost=4", "--slow-member-tolerance=1h"]
 ALLOCATOR = re.compile(r"(malloc|calloc|realloc|mallocx|aligned_alloc|posix_memalign|memalign|operator new.*)('\d+)?")
@@ -71,6 +73,14 @@ class CountedServers(Servers):
         for process in self.processes:
             subprocess.run([*vgdb, f"--pid={process.pid}", *words], check=True, capture_output=True, timeout=120)
 
+    def await_sleep(self):
+        def states():
+            files = (file for p in self.processes for file in pathlib.Path(f"/proc/{p.pid}/task").glob("*/stat"))
+            return {file.read_text().rpartition(")")[2].split()[0] for file in files}
+
+        while states() != {"S"} or states() != {"S"}:  # A thread may wake one that the first pass has seen.
+            time.sleep(0.01)
+
     def dump(self):
         """Returns a profile for each member, with its work since the last dump."""
         self.tell_callgrind("dump")
@@ -81,6 +91,7 @@ class CountedServers(Servers):
 class Requests:
     def __init__(self, servers, member):
         self.login = [("token", servers.tokens["app"])]
+        self.servers = servers
         self.revisions = {}
         endpoint = f"127.0.0.1:{servers.client[member]}"
         self.connection, self.watch = (Connection(endpoint, timeout=TIMEOUT, tls=servers.tls) for _ in range(2))
@@ -98,6 +109,25 @@ class Requests:
 
     def get(self, number):
         assert self.call("KV/Range", key=f"k{number:015}").kvs
+
+    def concurrently(self, method, number, **fields):
+        """Makes the requests of CONCURRENT numbers at once, when it gets the first of them."""
+        if number % CONCURRENT != 0:
+            return
+        path = f"/etcdserverpb.{method}"
+        requests = [request_for(path, key=f"k{number + i:015}", **fields) for i in range(CONCURRENT)]
+        self.servers.await_sleep()
+        self.connection.send(b"".join(self.connection.request(path, each, extra=self.login) for each in requests))
+        responses = 0
+        while responses < CONCURRENT:
+            kind, *_ = self.connection.read_frame()
+            responses += kind == DATA  # A failed call has only headers, so the next read times out.
+
+    def concurrent_put(self, number):
+        self.concurrently("KV/Put", number, value=VALUE)
+
+    def concurrent_get(self, number):
+        self.concurrently("KV/Range", number)
 
     def watched_transaction(self, number):
         """An update as Kubernetes makes it."""
@@ -141,7 +171,9 @@ def main(folder, *flags):
         requests = Requests(servers, leader)
         servers.stop_clocks()
         servers.tell_callgrind("instrumentation", "on")
+        # The concurrent requests come last, because the leader then expects more of them, and delays single ones.
         kinds = (requests.put, requests.get, requests.watched_transaction)
+        kinds += (requests.concurrent_get, requests.concurrent_put)
         figures = {request.__name__: measure(servers, request, roles, folder) for request in kinds}
         if await_leader(servers, range(2)) != leader:
             sys.exit("the leader changed before the count; repeat the run")

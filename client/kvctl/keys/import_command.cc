@@ -40,12 +40,9 @@ using Clock = std::chrono::steady_clock;
 // Puts in flight are bounded in bytes as well as in number.
 constexpr size_t kInflightPutsMax = 512;
 constexpr size_t kInflightBytesMax = 32 << 20;
-// The limits of one transaction, which are well within the defaults of kvd and etcd.
+// The limits of one transaction, which are well within kvd's defaults.
 constexpr size_t kBatchPutsMax = 100;
 constexpr size_t kBatchBytesMax = 128 << 10;
-// Transactions start small, and grow by one put for this many imported keys. That way a write rate
-// that the user isn't allowed to list refuses one before they are large enough to stall its prefix.
-constexpr size_t kKeysPerBatchGrowth = 8;
 constexpr auto kPutRetryDelay = std::chrono::milliseconds(100);
 constexpr auto kTickInterval = std::chrono::milliseconds(200);  // For redraws and signal checks.
 constexpr auto kSaveInterval = std::chrono::seconds(1);
@@ -65,11 +62,30 @@ struct ImportPlan {
   std::string progress_path;  // Empty for standard input, which cannot be resumed.
   Clock::duration timeout{};  // The longest time without an acknowledged put.
   client::CallOptions call;
-  uint64_t bytes_total = 0;  // The size of the input, or 0 if it is unknown.
-  // Keys under these prefixes get single puts. A quota admits a transaction that exceeds its write
-  // rate, but then refuses everyone's writes until it has made up for it.
-  std::vector<std::string> rate_limited_prefixes;
+  uint64_t bytes_total = 0;                      // The size of the input, or 0 if it is unknown.
+  std::vector<std::string> single_put_prefixes;  // See FindSinglePutPrefixes.
 };
+
+// Returns the prefixes whose keys must not share a transaction.
+//
+// A quota admits a transaction that exceeds its write rate, but then refuses everyone's writes
+// until it has made up for it. Only a user who may read all keys sees all quotas. etcd, which can't
+// list quotas, sends a watcher up to 1,000 revisions in one message, so large revisions would
+// exceed the watcher's message limit.
+std::vector<std::string> FindSinglePutPrefixes(client::RpcClient& client,
+                                               const client::CallOptions& call) {
+  pb::RangeRequest everything;
+  everything.set_key(std::string(1, '\0'));
+  everything.set_range_end(everything.key());
+  everything.set_count_only(true);
+  const auto listed = client.Start(client::kQuotaList, {}, call).get();
+  if (!listed.ok() || !client.Start(client::kRange, everything, call).get().ok()) return {""};
+  std::vector<std::string> prefixes;
+  for (const kvd::v1::QuotaStatus& each : listed.response.quotas()) {
+    if (each.quota().writes_per_second() != 0) prefixes.push_back(each.quota().prefix());
+  }
+  return prefixes;
+}
 
 struct NumberedPair : ImportedPair {
   uint64_t line = 0;
@@ -256,6 +272,10 @@ class Import {
     // Wait until any earlier put of the same key is acknowledged.
     while (unacknowledged_keys_.contains(put.key) && !Stopped()) {
       SendDue(lock);
+      if (std::ranges::count(open_batch_, put.key, &Put::key) > 0) {
+        SendOpenBatch(lock);
+        continue;  // The response may have arrived while the mutex was released.
+      }
       Wait(lock);
       DoPeriodicWork(lock);
     }
@@ -279,12 +299,12 @@ class Import {
       return put.key.starts_with(prefix);
     };
     const bool alone = put.ttl_seconds || BytesOf(put) > kBatchBytesMax ||
-                       std::ranges::any_of(options_.rate_limited_prefixes, covers_key);
+                       std::ranges::any_of(options_.single_put_prefixes, covers_key);
     if (alone || open_batch_bytes_ + BytesOf(put) > kBatchBytesMax) SendOpenBatch(lock);
     open_batch_bytes_ += BytesOf(put);
     open_batch_.push_back(std::move(put));
-    const size_t puts_max = std::min<size_t>(batch_puts_max_, imported_ / kKeysPerBatchGrowth);
-    if (alone || open_batch_.size() >= puts_max || calls_in_flight_ == 0) SendOpenBatch(lock);
+    if (alone || open_batch_.size() >= batch_puts_max_ || calls_in_flight_ == 0)
+      SendOpenBatch(lock);
   }
 
   void SendOpenBatch(std::unique_lock<std::mutex>& lock) {
@@ -632,12 +652,7 @@ Outcome RunImport(const ImportArguments& arguments) {
   absl::StatusOr<Progress> start = ResumePoint(arguments, options, *client);
   if (absl::IsInvalidArgument(start.status())) return Fail(kInvalidInput, Text(start.status()));
   RETURN_IF_ERROR(start.status());
-  // Carry on if this fails: etcd has no quotas, and kvd enforces them on each write anyway.
-  const auto listed = client->Start(client::kQuotaList, {}, options.call).get();
-  for (const kvd::v1::QuotaStatus& each : listed.response.quotas()) {
-    if (each.quota().writes_per_second() == 0) continue;
-    options.rate_limited_prefixes.push_back(each.quota().prefix());
-  }
+  options.single_put_prefixes = FindSinglePutPrefixes(*client, options.call);
   Import import(options, session, *client, file, *start);
   const int code = import.Run();
   client.reset();  // Destroy the client first, because its callbacks refer to `import`.

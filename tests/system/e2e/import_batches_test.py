@@ -62,12 +62,12 @@ def test_transactions_shrink_to_the_limits_of_the_server(limit):
 
 
 @pytest.mark.no_sanitizers
-def test_transactions_shrink_to_the_limits_of_etcd(new_cluster):
-    cluster = new_cluster(1, ["--max-txn-ops=20"])
+def test_etcd_gets_a_revision_for_each_key(new_cluster):
+    cluster = new_cluster(1)
     cluster.program = require_program("etcd", "3.7")
     pairs = numbered("/a/", 2000)
     cluster.start().kvctl("import", "-", stdin=lines(pairs))
-    assert texts(cluster) == pairs
+    assert texts(cluster) == pairs and revisions(cluster) == len(pairs)
 
 
 def test_a_refused_line_is_named_and_the_import_resumes_there(cluster):
@@ -100,10 +100,13 @@ def test_no_transaction_overdraws_a_write_rate(cluster):
     assert revisions(cluster, "/slow/") == 70
 
 
-def test_a_user_who_may_only_write_imports_under_a_write_rate(cluster):
+def test_no_transaction_overdraws_a_write_rate_that_the_user_cannot_see(cluster):
     cluster.kvctl("quota", "set", "/slow/", "--writes-per-second=50")
     client = Client(cluster.members[0])
-    client.add_user("writer", ("WRITE", "/slow/", "/slow0"))
+    client.add_user("writer", ("WRITE", "/", "0"))
     client.enable()
-    done = cluster.kvctl("import", "-", "--user=writer:writer-password", stdin=lines(numbered("/slow/", 100)))
-    assert "imported 100 keys" in done.stdout
+    pairs = numbered("/a/", 2000) | numbered("/slow/", 70)
+    done = cluster.kvctl("import", "-", "--user=writer:writer-password", stdin=lines(pairs))
+    assert "imported 2070 keys" in done.stdout
+    found = cluster.kvctl("get", "--prefix", "/slow/", "--user=root:root-password", "-w", "json").stdout
+    assert len({pair["mod_revision"] for pair in json.loads(found)["kvs"]}) == 70

@@ -13,6 +13,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "absl/hash/hash.h"
 
@@ -22,24 +23,35 @@ namespace kv {
 // map's iterators and pointers, so change a map while iterating over a copy of it.
 template <typename Value>
 class SharedMap {
+  struct Node;
+
  public:
   using Entry = std::pair<std::string, Value>;
 
-  struct Iterator {
+  class Iterator {
+   public:
     using value_type = Entry;
     using difference_type = std::ptrdiff_t;
-    const Entry& operator*() const { return *entry; }
+
+    explicit Iterator(const Node* root) { Descend(root); }
+    const Entry& operator*() const { return *path_.back()->entry; }
     Iterator& operator++() {
-      entry = map->FirstAfter(&entry->first);
+      const Node* const right = path_.back()->right.get();
+      path_.pop_back();
+      Descend(right);
       return *this;
     }
     void operator++(int) { ++*this; }
-    bool operator==(std::default_sentinel_t) const { return entry == nullptr; }
+    bool operator==(std::default_sentinel_t) const { return path_.empty(); }
 
-    const SharedMap* map;
-    const Entry* entry;
+   private:
+    void Descend(const Node* node) {
+      for (; node != nullptr; node = node->left.get()) path_.push_back(node);
+    }
+
+    std::vector<const Node*> path_;  // The ancestors that are still to come, and the current node.
   };
-  Iterator begin() const { return {this, FirstAfter(nullptr)}; }
+  Iterator begin() const { return Iterator(root_.get()); }
   std::default_sentinel_t end() const { return {}; }
 
   size_t size() const { return size_; }
@@ -84,7 +96,6 @@ class SharedMap {
   }
 
  private:
-  struct Node;
   using Tree = std::shared_ptr<const Node>;
   using EntryPtr = std::shared_ptr<const Entry>;
   struct Node {
@@ -152,17 +163,6 @@ class SharedMap {
     }
     Compare(before->left, after->left, visit);
     Compare(before->right, after->right, visit);
-  }
-
-  // Returns the first entry of all if `name` is null.
-  const Entry* FirstAfter(const std::string* name) const {
-    const Entry* first = nullptr;
-    for (const Node* node = root_.get(); node != nullptr;) {
-      const bool is_after = name == nullptr || node->name() > *name;
-      if (is_after) first = node->entry.get();
-      node = (is_after ? node->left : node->right).get();
-    }
-    return first;
   }
 
   bool Uncount(std::string_view name) {

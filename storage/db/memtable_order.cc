@@ -3,6 +3,7 @@
 #include <endian.h>
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 
 namespace kv {
@@ -39,9 +40,23 @@ class RowOrder final : public rocksdb::MemTableRep::KeyComparator {
   }
   static int Order(uint64_t a, uint64_t b) { return int{a > b} - int{a < b}; }
 
+  // Compares the first `bytes` bytes. For short keys, calling memcmp costs more than comparing
+  // words. The last word may extend into the tag.
+  static int CompareBytes(rocksdb::Slice a, rocksdb::Slice b, size_t bytes) {
+    if (bytes > 4 * kWord) return std::memcmp(a.data(), b.data(), bytes);
+    for (size_t at = 0; at < bytes; at += kWord) {
+      const uint64_t left = be64toh(WordAt(a, at));
+      const uint64_t right = be64toh(WordAt(b, at));
+      if (left == right) continue;
+      const auto equal_bytes = static_cast<size_t>(std::countl_zero(left ^ right)) / 8;
+      return at + equal_bytes < bytes ? Order(left, right) : 0;
+    }
+    return 0;
+  }
+
   static int Compare(rocksdb::Slice a, rocksdb::Slice b) {
     const size_t common = std::min(a.size(), b.size()) - kWord;
-    if (const int order = std::memcmp(a.data(), b.data(), common); order != 0) return order;
+    if (const int order = CompareBytes(a, b, common); order != 0) return order;
     if (a.size() != b.size()) return Order(a.size(), b.size());
     // The keys are equal, so compare their tags: the newer row comes first.
     return Order(le64toh(WordAt(b, common)), le64toh(WordAt(a, common)));

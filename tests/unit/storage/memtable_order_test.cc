@@ -24,8 +24,8 @@ std::vector<std::string> RowsOfMemtable(rocksdb::Options options, uint64_t seed)
   std::mt19937_64 random(seed);
   const auto some_key = [&random] {
     // With its tag, a key of 120 bytes needs a varint of two bytes, and one of 16 376 three.
-    constexpr size_t kSizes[] = {0, 6, 118, 16'374};
-    std::string key(kSizes[random() % 4], 'k');
+    constexpr size_t kSizes[] = {0, 6, 14, 30, 118, 16'374};
+    std::string key(kSizes[random() % std::size(kSizes)], 'k');
     for (uint64_t more = random() % 4; more > 0; --more) key += "\x00k\xff"[random() % 3];
     return key;
   };

@@ -35,7 +35,7 @@ void MemoryBudget::Review() {
   const bool response_waited = response_waited_.exchange(false);
   if (response_waited) Enforce(/*evict_slow_readers=*/true);
   const MutexLock lock(mutex_);
-  // A crowd begins to wait within a few reviews, so only a few of its connections get to pass.
+  // Watchers that stall together begin to wait within a few reviews, so only a few of them pass.
   if (const int64_t newest = newest_waiter_.exchange(-1); newest >= 0) {
     const auto waiter = std::ranges::find(connections_, newest, &ConnectionMemory::serial_);
     if (waiter != connections_.end()) (*waiter)->may_pass_ = true;

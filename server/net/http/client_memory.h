@@ -6,9 +6,9 @@
 // user, or to its address if authentication is off. The rules:
 //
 // 1. A response waits if responses already take half of the free memory, unless its client is below
-//    its fair share (HasRoom). While responses wait, slow readers are disconnected. A crowd of
+//    its fair share (HasRoom). While responses wait, slow readers are disconnected. Many
 //    stalled watchers would take all the memory that this frees, round after round, so events wait
-//    sooner than replies, and a watcher that starts to wait after the crowd may pass it.
+//    sooner than replies, and a watcher that starts to wait after them may pass them.
 // 2. When a response waits or the budget is full, anonymous connections are closed first, until
 //    half of the budget is free or they hold only 1/16 of it.
 // 3. If the budget is still full, the client that holds the most loses a call or a connection.

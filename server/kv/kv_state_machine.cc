@@ -386,12 +386,11 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
   // rewrite a large value.
   for (size_t i = 0; i < run.size() && batch.cost() < options_.batch_cost_max; ++i) {
     const CommandView* const command = commands.Next();
-    const Committed& committed = run[i];
-    const Entry& entry = *committed.entry;
+    const Entry& entry = *run[i].entry;
     if (batch.cost() > kSmallBatchCost && command != nullptr && NeedsNewBatch(*command)) break;
     CheckFollows(entry, applied);
     store_.applying_.store(entry.index, std::memory_order_relaxed);
-    Reply reply = ApplyEntry(batch, committed, command, lease_changes);
+    Reply reply = ApplyEntry(batch, run[i], command, lease_changes);
     if (!batch.status().ok()) {
       // Entry i failed. Discard the batch and reapply entries [0, i), which did succeed.
       RollBackPending(users_before, tokens_before);
@@ -399,7 +398,7 @@ std::vector<Reply> KvStateMachine::Apply(std::span<const Committed> run) {
       Require(batch.status());
       return {};
     }
-    replies.push_back(committed.wants_reply ? std::move(reply) : Reply{});
+    replies.push_back(run[i].wants_reply ? std::move(reply) : Reply{});
     batch.AddCost(replies.back().body.size());
     applied = entry.position();
     digest = AddEntryToDigest(digest, entry, batch);

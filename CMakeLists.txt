@@ -11,7 +11,7 @@ if(NOT (CMAKE_CXX_COMPILER OR CMAKE_TOOLCHAIN_FILE OR DEFINED ENV{CXX} OR DEFINE
     set(CMAKE_CXX_COMPILER ${tested_compiler})
   endif()
 endif()
-project(kvd VERSION 0.4.0 LANGUAGES CXX)
+project(kvd VERSION 0.5.0 LANGUAGES CXX)
 
 # A project that includes this one gets only the client, and installs nothing of it. See docs/develop/cpp.md.
 string(COMPARE NOTEQUAL "${PROJECT_SOURCE_DIR}" "${CMAKE_SOURCE_DIR}" included)

@@ -1,8 +1,8 @@
 # Builds an image that contains only kvd, kvctl and the libraries that they need. The name is the one
 # that the Helm chart uses by default:
-#   docker build -t kvd:0.4.0 .   or   podman build -t docker.io/library/kvd:0.4.0 .
+#   docker build -t kvd:0.5.0 .   or   podman build -t docker.io/library/kvd:0.5.0 .
 # A second image is a drop-in replacement for etcd's, with the same program names and layout:
-#   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.4.0 .
+#   docker build --target as-etcd -t localhost/kvd/etcd:3.7.3-kvd.0.5.0 .
 FROM debian:trixie-slim AS build
 COPY packaging/build-packages.txt packaging/build-requirements.txt /
 # The image gets its libraries from this stage, so they need their security updates.

@@ -1,6 +1,6 @@
 # Three members on one machine, for trying out kvd. They are only reachable from localhost. See docs/operate/install.md.
 x-member: &member
-  image: docker.io/library/kvd:0.4.0
+  image: docker.io/library/kvd:0.5.0
   pull_policy: never
   restart: unless-stopped
   command: ["--join=kvd1,kvd2,kvd3", "--data-dir=/var/lib/kvd"]

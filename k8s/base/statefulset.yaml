@@ -28,7 +28,7 @@ spec:
       terminationGracePeriodSeconds: 180
       containers:
         - name: kvd
-          image: kvd:0.4.0
+          image: kvd:0.5.0
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/kvd/data

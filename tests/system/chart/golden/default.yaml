@@ -9,9 +9,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -49,9 +49,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -78,9 +78,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -101,9 +101,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 automountServiceAccountToken: false
 
 ---
@@ -119,9 +119,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 type: Opaque
 ---
 # Source: kvd/templates/secrets-generated.yaml
@@ -136,9 +136,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -156,9 +156,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -176,9 +176,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 
 ---
 # Source: kvd/templates/configmap.yaml
@@ -193,9 +193,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 data:
   kvd.yaml: |
     log-level: info
@@ -212,9 +212,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 data:
   users.yaml: |
     {}
@@ -232,9 +232,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     helm.sh/resource-policy: keep
@@ -252,9 +252,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 rules:
   - apiGroups: ["apps"]
     resources: ["statefulsets"]
@@ -280,9 +280,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -304,9 +304,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   clusterIP: None
   selector:
@@ -332,9 +332,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -368,9 +368,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -394,9 +394,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
 spec:
   replicas: 3
   serviceName: kvd-peer
@@ -472,14 +472,14 @@ spec:
             fieldRef:
               fieldPath: spec.nodeName
         - name: KVD_HELM_CHART
-          value: kvd-0.4.0.tgz
+          value: kvd-0.5.0.tgz
         - name: KVCTL_INSECURE_CREDENTIALS
           value: "true"
         - name: KVCTL_USER
           value: root
         - name: KVCTL_PASSWORD_FILE
           value: /run/kvd/root/password
-        image: kvd:0.4.0
+        image: kvd:0.5.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
@@ -637,7 +637,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   # `helm template | kubectl apply` creates this pod too, and cannot change it. So each spec has its own name.
-  name: kvd-test-88753f
+  name: kvd-test-de7125
   namespace: default
   labels:
     app.kubernetes.io/name: kvd
@@ -660,7 +660,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: check
-      image: kvd:0.4.0
+      image: kvd:0.5.0
       imagePullPolicy: IfNotPresent
       command: ["/usr/bin/kvctl"]
       args:

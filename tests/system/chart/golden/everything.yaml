@@ -9,9 +9,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -58,9 +58,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -84,9 +84,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -105,9 +105,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -125,9 +125,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -147,9 +147,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -169,9 +169,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -189,9 +189,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -211,9 +211,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -241,9 +241,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
@@ -263,9 +263,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -294,9 +294,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -321,9 +321,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -355,9 +355,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -397,9 +397,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     lb: "y"
@@ -436,9 +436,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -530,7 +530,7 @@ spec:
             fieldRef:
               fieldPath: spec.nodeName
         - name: KVD_HELM_CHART
-          value: kvd-0.4.0.tgz
+          value: kvd-0.5.0.tgz
         - name: KVCTL_ENDPOINTS
           value: https://localhost:2379
         - name: KVCTL_CACERT
@@ -746,9 +746,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -788,9 +788,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
   annotations:
     note: x
@@ -821,9 +821,9 @@ metadata:
     app.kubernetes.io/name: kvd
     app.kubernetes.io/instance: kvd
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: kvd-0.4.0
+    helm.sh/chart: kvd-0.5.0
     team: storage
     release: prometheus
   annotations:

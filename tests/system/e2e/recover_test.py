@@ -54,7 +54,7 @@ def answers(member):
 
 def await_plan(members, verdict):
     """Runs the page's command at these members until the plan has this verdict. Returns its text."""
-    command = shlex.split(blocks("docs/operate/recovery.md", "Recover from quorum loss")[0], comments=True)[1:]
+    command = shlex.split(blocks("docs/operate/recovery.md", "Get a recovery plan")[0], comments=True)[1:]
 
     def ask():
         said = members[0].cluster.kvctl(*command, endpoints=",".join(m.endpoint for m in members), check=False).stdout
@@ -259,7 +259,7 @@ def test_an_operator_may_discard_the_newer_backup(loss, new_cluster):
     old = identity(last)[0]
     plain, discarding = (
         force_flag(block).replace("host1", "m3").replace("1f2e3d4c5b6a7988", old)
-        for block in blocks("docs/operate/recovery.md", "Recover from quorum loss")[1:]
+        for block in blocks("docs/operate/recovery.md", "Recover from quorum loss")
     )
     last.start(plain)
     assert last.await_exit() == 1

@@ -1,5 +1,5 @@
 """Follows docs/operate/site-failover.md with an 80 ms round trip between the sites. Only the cluster ID and the name of the
-chosen host differ from the printed commands. With -s, the tests print the times that the page quotes."""
+chosen host differ from the printed commands. With -s, the tests print how long the steps take."""
 
 import base64
 import json
@@ -13,10 +13,11 @@ import yaml
 from kvdtest.cluster import await_condition
 from kvdtest.load import Load
 from kvdtest.printed import blocks
-from kvdtest.prometheus import Prometheus
+from kvdtest.prometheus import ALERTS, Prometheus, groups_of
 from kvdtest.sites import EAST, WEST, Sites
 
 PAGE = "docs/operate/site-failover.md"
+RULES = ALERTS.with_name("sites.yaml")
 pytestmark = [
     pytest.mark.long,
     pytest.mark.sites,
@@ -52,10 +53,10 @@ class Runbook(Sites):
 
     def monitor(self):
         """Starts Prometheus with the page's targets and rules, and waits until it sees a healthy cluster."""
-        scraping, rules = blocks(PAGE, "Alert on replication lag")
-        subprocess.run(["promtool", "check", "rules", "/dev/stdin"], input=rules, text=True, check=True)
+        (scraping,) = blocks(PAGE, "Alert on replication lag")
+        subprocess.run(["promtool", "check", "rules", RULES], check=True)
         jobs = [job | {"scrape_interval": "2s"} for job in yaml.safe_load(scraping)["scrape_configs"]]
-        self.prometheus = self.stack.enter_context(Prometheus(jobs, yaml.safe_load(rules)["groups"]))
+        self.prometheus = self.stack.enter_context(Prometheus(jobs, groups_of(RULES)))
         self.prometheus.await_data("count(kvd_member_is_standby) == 6")
         self.await_alerts()
 

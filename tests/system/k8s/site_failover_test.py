@@ -21,7 +21,7 @@ from kvdtest.k8s.steps import NO_INSTANCE_ROLE, await_kvctl, await_said, in_pod,
 from kvdtest.load import Load
 from kvdtest.ports import free_ports
 from kvdtest.printed import blocks
-from kvdtest.prometheus import Prometheus
+from kvdtest.prometheus import ALERTS, Prometheus, groups_of
 from kvdtest.s3_servers import KEY_ID, SECRET
 from kvdtest.slow_link import SlowLink
 
@@ -33,6 +33,7 @@ pytestmark = [
 ]
 
 PAGE = "docs/operate/site-failover.md"
+RULES = ALERTS.with_name("sites-kubernetes.yaml")
 MAY_LOSE = 10 + 2  # Seconds: the default backup interval, and the time for an upload.
 
 
@@ -155,8 +156,7 @@ def monitor(stack, site):
     """Returns a function that waits until the page's alert is, or is not, pending or firing."""
     targets = [f"{pod['status']['podIP']}:2381" for pod in site.pods().values()]
     job = {"job_name": "kvd", "static_configs": [{"targets": targets, "labels": {"namespace": "kvd"}}]}
-    rules = yaml.safe_load(*blocks(PAGE, "Alert on backup lag"))["groups"]
-    prometheus = stack.enter_context(Prometheus([job], rules))
+    prometheus = stack.enter_context(Prometheus([job], groups_of(RULES)))
     prometheus.await_data("count(kvd_backup_lag_seconds) == 3")
     return lambda active: await_condition(f"an alert: {active}", lambda: bool(prometheus.alerts()) == active)
 

@@ -15,7 +15,7 @@ groups:
           summary: The kvd cluster is down.
           description: >-
             All members are down, still waiting to join the cluster, or unreachable from Prometheus.
-          runbook_url: docs/operate/troubleshooting.md#kvdclusterdown
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-down
 
       - alert: KvdNoLeader
         expr: |
@@ -26,7 +26,7 @@ groups:
           summary: The kvd cluster has no leader.
           description: >-
             No member has a leader, so writes and linearizable reads are failing.
-          runbook_url: docs/operate/troubleshooting.md#kvdnoleader
+          runbook_url: docs/operate/troubleshooting.md#no-leader
 
       # The other members report this, because the target of a deleted pod vanishes.
       - alert: KvdMemberDown
@@ -40,7 +40,7 @@ groups:
             Member {{ $labels.Remote }}
             {{- with printf "last_over_time(etcd_server_id{server_id='%s'}[1d])" $labels.Remote | query }}
             ({{ . | first | label "instance" }}){{ end }} is unreachable from all other members.
-          runbook_url: docs/operate/troubleshooting.md#kvdmemberdown
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-down
 
       # Waits longer than a rolling restart, in which one member after the other is down.
       - alert: KvdNoSpareVoter
@@ -53,7 +53,7 @@ groups:
           summary: The kvd cluster is one failure away from losing quorum.
           description: >-
             The cluster is still serving requests, but will stop if one more voter fails.
-          runbook_url: docs/operate/troubleshooting.md#kvdnosparevoter
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-down
 
       - alert: KvdMetricsMissing
         expr: |
@@ -65,7 +65,7 @@ groups:
           summary: Prometheus is not scraping every kvd member.
           description: >-
             Metrics are missing for {{ $value }} of the running members.
-          runbook_url: docs/operate/troubleshooting.md#kvdmetricsmissing
+          runbook_url: docs/operate/troubleshooting.md#metrics-or-audit-lines-are-missing
 
       - alert: KvdAlarm
         expr: |
@@ -96,7 +96,7 @@ groups:
           description: >-
             {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its size limit.
             It is nearly full, or will be within four hours.
-          runbook_url: docs/operate/troubleshooting.md#kvdquotafullsoon
+          runbook_url: docs/operate/troubleshooting.md#store-is-full-database-space-exceeded
 
       # The metrics of each prefix would not do, because a cluster with users hides them.
       - alert: KvdPrefixNearQuota
@@ -107,7 +107,7 @@ groups:
           summary: A kvd prefix is approaching its quota.
           description: >-
             A prefix has used {{ $value | humanizePercentage }} of its quota. Run `kvctl quota list` to see which.
-          runbook_url: docs/operate/troubleshooting.md#kvdprefixnearquota
+          runbook_url: docs/operate/troubleshooting.md#quota-exceeded
 
       # For kvd, a disk is full when less is free than kvd uses.
       - alert: KvdDiskFullSoon
@@ -124,7 +124,7 @@ groups:
           summary: A kvd member is running out of disk space.
           description: >-
             The disk on {{ $labels.instance }} is nearly full, or will be within four hours.
-          runbook_url: docs/operate/troubleshooting.md#kvddiskfullsoon
+          runbook_url: docs/operate/troubleshooting.md#disk-is-full
 
       - alert: KvdDiskFull
         expr: |
@@ -135,7 +135,7 @@ groups:
           summary: A kvd member is critically low on disk space.
           description: >-
             {{ $labels.instance }} has only {{ $value | humanize1024 }}B free, which is less than its files occupy.
-          runbook_url: docs/operate/troubleshooting.md#kvddiskfull
+          runbook_url: docs/operate/troubleshooting.md#disk-is-full
 
       # Writes can also pause for a few seconds while RocksDB reclaims space.
       - alert: KvdDiskLimitExceeded
@@ -146,7 +146,7 @@ groups:
           summary: kvd is rejecting writes because its disks are full.
           description: >-
             Too few voters have room for more data. Writes resume automatically once there is space.
-          runbook_url: docs/operate/troubleshooting.md#kvddisklimitexceeded
+          runbook_url: docs/operate/troubleshooting.md#disk-is-full
 
       # The average, because a member near a limit is slow only most of the time.
       - alert: KvdSlowMember
@@ -157,7 +157,7 @@ groups:
           summary: A kvd member is slow.
           description: >-
             {{ $labels.instance }} is responding slowly (cause: {{ $labels.cause }}).
-          runbook_url: docs/operate/troubleshooting.md#kvdslowmember
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-slow
 
       - alert: KvdSlowSync
         expr: |
@@ -168,7 +168,7 @@ groups:
           summary: A kvd member has a slow disk.
           description: >-
             The p99 log sync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
-          runbook_url: docs/operate/troubleshooting.md#kvdslowsync
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-slow
 
       - alert: KvdSlowApply
         expr: |
@@ -179,7 +179,7 @@ groups:
           summary: A kvd member is slow to apply writes.
           description: >-
             The p99 apply latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
-          runbook_url: docs/operate/troubleshooting.md#kvdslowapply
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-slow
 
       - alert: KvdSlowRequests
         expr: |
@@ -194,7 +194,7 @@ groups:
           description: >-
             The p99 latency of {{ $labels.grpc_method }} requests on {{ $labels.instance }} is
             {{ $value | humanizeDuration }}.
-          runbook_url: docs/operate/troubleshooting.md#kvdslowrequests
+          runbook_url: docs/operate/troubleshooting.md#request-timed-out
 
       - alert: KvdFailedRequests
         expr: |
@@ -211,7 +211,7 @@ groups:
           description: >-
             {{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests on {{ $labels.instance }}
             are failing.
-          runbook_url: docs/operate/troubleshooting.md#kvdfailedrequests
+          runbook_url: docs/operate/troubleshooting.md#other-errors
 
       # In a rolling restart, each voter may hand leadership over. A member also counts its first leader.
       - alert: KvdLeaderChanges
@@ -224,7 +224,7 @@ groups:
           summary: The kvd leader is changing frequently.
           description: >-
             The leader has changed about {{ $value | printf "%.0f" }} times in the last 15 minutes.
-          runbook_url: docs/operate/troubleshooting.md#kvdleaderchanges
+          runbook_url: docs/operate/troubleshooting.md#the-leader-keeps-changing
 
       - alert: KvdSlowPeer
         expr: |
@@ -236,7 +236,7 @@ groups:
           description: >-
             The p99 round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is
             {{ $value | humanizeDuration }}.
-          runbook_url: docs/operate/troubleshooting.md#kvdslowpeer
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-slow
 
       # Entries that the member has not acknowledged, or not applied. KvdMemberDown covers a member that is down.
       - alert: KvdFollowerBehind
@@ -257,7 +257,7 @@ groups:
             Member {{ $labels.member }}
             {{- with printf "last_over_time(etcd_server_id{server_id='%s'}[1d])" $labels.member | query }}
             ({{ . | first | label "instance" }}){{ end }} is {{ $value | humanize }} log entries behind.
-          runbook_url: docs/operate/troubleshooting.md#kvdfollowerbehind
+          runbook_url: docs/operate/troubleshooting.md#a-member-is-slow
 
       - alert: KvdClockSkew
         expr: |
@@ -268,7 +268,7 @@ groups:
           summary: A kvd member's clock is out of sync.
           description: >-
             The clock on {{ $labels.instance }} differs from the cluster time by {{ $value | humanizeDuration }}.
-          runbook_url: docs/operate/troubleshooting.md#kvdclockskew
+          runbook_url: docs/operate/troubleshooting.md#a-clock-is-wrong
 
       - alert: KvdCertificateExpiresSoon
         expr: |
@@ -279,7 +279,7 @@ groups:
           summary: A kvd certificate expires within 14 days.
           description: >-
             The {{ $labels.port }} certificate on {{ $labels.instance }} expires in {{ $value | printf "%.1f" }} days.
-          runbook_url: docs/operate/troubleshooting.md#kvdcertificateexpiressoon
+          runbook_url: docs/operate/troubleshooting.md#certificate-errors
 
       - alert: KvdCertificateExpiresToday
         expr: |
@@ -289,7 +289,7 @@ groups:
           summary: A kvd certificate is about to expire or has expired.
           description: >-
             The {{ $labels.port }} certificate on {{ $labels.instance }} expires within 24 hours or has already expired.
-          runbook_url: docs/operate/troubleshooting.md#kvdcertificateexpirestoday
+          runbook_url: docs/operate/troubleshooting.md#certificate-errors
 
       - alert: KvdAuditLinesLost
         expr: |
@@ -299,7 +299,7 @@ groups:
           summary: kvd is dropping audit log lines.
           description: >-
             {{ $labels.instance }} has dropped about {{ $value | printf "%.0f" }} audit lines in the last 15 minutes.
-          runbook_url: docs/operate/troubleshooting.md#kvdauditlineslost
+          runbook_url: docs/operate/troubleshooting.md#metrics-or-audit-lines-are-missing
 
       - alert: KvdDiskDamaged
         expr: |
@@ -310,7 +310,7 @@ groups:
           summary: A kvd member has disk corruption.
           description: >-
             {{ $labels.instance }} has detected corruption and has not repaired it within five minutes.
-          runbook_url: docs/operate/troubleshooting.md#kvddiskdamaged
+          runbook_url: docs/operate/troubleshooting.md#disk-corruption
 
       - alert: KvdDiskRepaired
         expr: |
@@ -320,7 +320,7 @@ groups:
           summary: A kvd member has repaired disk corruption.
           description: >-
             {{ $labels.instance }} replaced corrupt files {{ $value | humanizeDuration }} ago. Its hardware may be failing.
-          runbook_url: docs/operate/troubleshooting.md#kvddiskrepaired
+          runbook_url: docs/operate/troubleshooting.md#disk-corruption
 
       # Only the members that know the newest backup count, because another one may be cut off from the store.
       - alert: KvdBackupBehind
@@ -336,7 +336,7 @@ groups:
           summary: The kvd backup is falling behind.
           description: >-
             Writes from the last {{ $value | humanizeDuration }} have not been backed up.
-          runbook_url: docs/operate/troubleshooting.md#kvdbackupbehind
+          runbook_url: docs/operate/troubleshooting.md#the-backup-is-behind-or-missing
 
       - alert: KvdBackupMissing
         expr: |
@@ -348,7 +348,7 @@ groups:
           summary: The kvd cluster has no backup.
           description: >-
             Continuous backup is enabled, but no member can find a restorable backup.
-          runbook_url: docs/operate/troubleshooting.md#kvdbackupmissing
+          runbook_url: docs/operate/troubleshooting.md#the-backup-is-behind-or-missing
 
       - alert: KvdBackupNotVerified
         expr: |
@@ -361,7 +361,7 @@ groups:
           summary: The kvd backup has not been verified recently.
           description: >-
             No verification has succeeded within twice the --backup-verify-interval.
-          runbook_url: docs/operate/troubleshooting.md#kvdbackupnotverified
+          runbook_url: docs/operate/troubleshooting.md#the-backup-is-unverified-or-has-a-gap
 
       - alert: KvdBackupHasHole
         expr: max by (job, namespace) (kvd_backup_has_gap{job="kvd"}) > 0
@@ -371,7 +371,7 @@ groups:
           summary: The kvd backup has a gap.
           description: >-
             Part of the retention period cannot be restored.
-          runbook_url: docs/operate/troubleshooting.md#kvdbackuphashole
+          runbook_url: docs/operate/troubleshooting.md#the-backup-is-unverified-or-has-a-gap
 
       - alert: KvdBackupForked
         expr: >-
@@ -383,4 +383,4 @@ groups:
           summary: The kvd backup has forked.
           description: >-
             Another cluster, or a copy of this one, has uploaded a different history to the same backup URL.
-          runbook_url: docs/operate/troubleshooting.md#kvdbackupforked
+          runbook_url: docs/operate/troubleshooting.md#the-backup-has-forked

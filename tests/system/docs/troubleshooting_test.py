@@ -22,14 +22,9 @@ def product_strings():
 
 
 def quoted_messages():
-    """Code spans in the first column of the error tables, and any others of several words that aren't commands."""
-    tables = re.findall(r"^\| (?:Error|Message) \|.*\n((?:\|.*\n)+)", PAGE, re.M)
-    indexed = {text for table in tables for row in table.splitlines() for text in spans(row.split("|")[1])}
-    return indexed | {text for text in spans(PAGE) if " " in text and not re.match("kvctl|kubectl|journalctl", text)}
-
-
-def spans(text):
-    return re.findall(r"`([^`\n]+)`", text)
+    """The code spans of several words that aren't commands."""
+    spans = re.findall(r"`([^`\n]+)`", PAGE)
+    return {text for text in spans if " " in text and not re.match("kvctl|kubectl|journalctl", text)}
 
 
 def test_each_quoted_error_occurs_in_the_sources():

@@ -286,12 +286,15 @@ def test_each_rule_has_a_case_for_firing_and_one_for_silence():
     assert {name for _, _, firing, silent in CASES for name in names(silent) - names(firing)} == set(RULES)
 
 
-def test_each_rule_links_to_its_section():
-    page = (ROOT / "docs/operate/troubleshooting.md").read_text()
-    assert set(re.findall(r"^### (Kvd\w+)$", page, re.M)) == set(RULES)
-    for name, rule in RULES.items():
-        assert rule["annotations"]["runbook_url"] == f"docs/operate/troubleshooting.md#{name.lower()}"
-        assert f"[{name}](#{name.lower()})" in page.split("\n## Alerts\n")[1].split("### ")[0]
+def test_each_rule_links_to_the_one_entry_that_names_it():
+    """An entry names its alerts in its heading, or in a line right below it."""
+    page = "docs/operate/troubleshooting.md"
+    named = [
+        (name, page + "#" + re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-"))
+        for title, alerts in re.findall(r"^### (.*)\n\n(Alerts?: .*)?", (ROOT / page).read_text(), re.M)
+        for name in re.findall(r"Kvd\w+", f"{title} {alerts}")
+    ]
+    assert sorted(named) == sorted((name, rule["annotations"]["runbook_url"]) for name, rule in RULES.items())
 
 
 def test_each_rule_reads_only_its_own_job():

@@ -200,8 +200,7 @@ def all_queries_return_data(groups, prometheus):
 def the_commands_of_the_page_work(cluster):
     page = "".join(
         [
-            *blocks("docs/operate/troubleshooting.md", "Alerts"),
-            *blocks("docs/operate/troubleshooting.md", "Store is full: database space exceeded"),
+            *blocks("docs/operate/troubleshooting.md", "Troubleshooting"),
             *blocks("docs/operate/recovery.md", "Members have different data"),
         ]
     ).replace("<revision>", "2")

@@ -1,6 +1,6 @@
-"""Checks the public protos with buf, and generates docs/reference/kvd-v1.md from their comments.
+"""Checks the public protos with buf, and generates their two reference pages in docs/reference from their comments.
 
-KVD_REWRITE=1 rewrites the page.
+KVD_REWRITE=1 rewrites the pages.
 """
 
 import json
@@ -15,14 +15,27 @@ from kvdtest.last_release import extract
 from kvdtest.printed import assert_generated
 
 PROTO = ROOT / "proto"
-INTRODUCTION = """\
-# kvd.v1 reference
+NOTICE = "<!-- Generated. Change proto/kvd/v1, and run: KVD_REWRITE=1 pytest tests/system/docs/protos_test.py -->"
+KV_INTRODUCTION = f"""\
+# kvd.v1 key-value API
 
-<!-- Generated. Change proto/kvd/v1, and run: KVD_REWRITE=1 pytest tests/system/docs/protos_test.py -->
+{NOTICE}
 
-kvd serves these gRPC services on its client port: [KV](#kv), [Quotas](#quotas), [Admin](#admin) and [Browse](#browse).
-Applications need only KV, which the [client libraries](../develop/clients.md) wrap.
+kvd serves the gRPC service [KV](#kv) on its client port. It is all that an application needs, and the
+[client libraries](../develop/clients.md) wrap it. The [API overview](api.md) covers retries and JSON, and the
+[administration services](kvd-v1-admin.md) have their own page.
 """
+ADMIN_INTRODUCTION = f"""\
+# kvd.v1 administration API
+
+{NOTICE}
+
+kvd serves the gRPC services [Quotas](#quotas), [Admin](#admin) and [Browse](#browse) on its client port, for kvctl
+and the web console. Their errors carry the same [ErrorDetails](kvd-v1.md#errordetails) as those of the
+[key-value API](kvd-v1.md).
+"""
+# The introduction and the files of each page. Types are linked within a page, so a file goes with those it imports.
+PAGES = {"kvd-v1.md": (KV_INTRODUCTION, ["kv"]), "kvd-v1-admin.md": (ADMIN_INTRODUCTION, ["quota", "admin", "browse"])}
 METHOD_COMMENT = re.compile(r".+\n\nErrors:( Only the common ones\.|(\n- [A-Z_]+: [^\n]+)+)\n\nRetry: .+", re.S)
 
 
@@ -112,10 +125,11 @@ def type_of(field, message):
 
 @pytest.mark.core
 def test_the_reference_is_up_to_date_and_has_the_errors_and_retry_note_of_each_method(folder):
-    names = "kv", "quota", "admin", "browse"
-    assert set(names) == {file.stem for file in PROTO.glob("kvd/v1/*.proto")}
-    parts = [part for name in names for part in File(name, folder).markdown() if part]
-    assert_generated("docs/reference/kvd-v1.md", INTRODUCTION + "".join(f"\n{part}\n" for part in parts))
+    documented = {name for _, names in PAGES.values() for name in names}
+    assert documented == {file.stem for file in PROTO.glob("kvd/v1/*.proto")}
+    for page, (introduction, names) in PAGES.items():
+        parts = [part for name in names for part in File(name, folder).markdown() if part]
+        assert_generated(f"docs/reference/{page}", introduction + "".join(f"\n{part}\n" for part in parts))
 
 
 @pytest.mark.core

@@ -1,4 +1,4 @@
-"""Measures three members of kvd that are far apart, and prints the figures of docs/operate/high-availability.md.
+"""Measures three members of kvd that are far apart.
 
 Takes about two minutes.
 """

@@ -63,7 +63,7 @@ class Published:
 
     def verify(self, what, key="own", **variables):
         """Runs one of the page's blocks, with a key in place of the workflow's identity and without a cluster."""
-        _, *commands = blocks("docs/operate/install.md", "Verify a release")
+        _, *commands = blocks("packaging/README.md", "Verify a release")
         block = dict(zip(CHECKS, commands, strict=True))[what].replace("helm upgrade --install", "helm template")
         return self.shell(f"signer=(--key=../{key}.pub --insecure-ignore-tlog)\n{block}", **variables)
 

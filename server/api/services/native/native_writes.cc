@@ -78,12 +78,16 @@ struct NativeWrites::Write {
     return absl::OkStatus();
   }
 
+  bool HasLeases() const {
+    return std::ranges::any_of(txn.success(),
+                               [](const auto& op) { return op.request_put().lease() != 0; });
+  }
+
   // Puts `ttls` into the command. If no put has a lease, they go into the `lease` fields, which
   // also works before cluster version 5.
   void EncodeTtls() {
     if (ttls.empty()) return;
-    mode.ttl_puts = std::ranges::none_of(
-        txn.success(), [](const auto& op) { return op.request_put().lease() != 0; });
+    mode.ttl_puts = !HasLeases();
     std::vector<uint32_t> all(static_cast<size_t>(txn.success_size()));
     for (const auto& [position, ttl] : ttls) {
       all[static_cast<size_t>(position)] = static_cast<uint32_t>(ttl);
@@ -298,12 +302,17 @@ void NativeWrites::DeletePrefix(const Call& call, v1::DeletePrefixRequest reques
   Commit(call, *std::move(write), Respond(std::move(done)));
 }
 
-void NativeWrites::WriteBatch(const Call& call, v1::BatchRequest request,
-                              Done<v1::BatchResponse> done) {
-  absl::StatusOr<Write> write = Begin(request);
-  absl::Status status = write.ok() ? write->AddBatch(request) : write.status();
-  if (!status.ok()) return std::move(done)(std::move(status));
-  Commit(call, *std::move(write), Respond(std::move(done)));
+Task<v1::BatchResponse> NativeWrites::WriteBatch(const Call& call, v1::BatchRequest request) {
+  CO_ASSIGN_OR_RETURN(Write write, Begin(request));
+  CO_RETURN_IF_ERROR(write.AddBatch(request));
+  // The state machine would refuse it too, but a leader that runs 0.4.0 calls it malformed.
+  if (!write.ttls.empty() && write.HasLeases()) {
+    CO_RETURN_IF_ERROR(co_await native_.CheckServesVersion5(call));
+  }
+  CO_ASSIGN_OR_RETURN(const WriteResult result,
+                      co_await Await<absl::StatusOr<WriteResult>>(
+                          [&](auto done) { Commit(call, std::move(write), std::move(done)); }));
+  co_return ResponseOf<v1::BatchResponse>(result);
 }
 
 Task<v1::IncrementResponse> NativeWrites::Increment(const Call& call,

@@ -28,8 +28,7 @@ class NativeWrites {
   void Delete(const Call& call, kvd::v1::DeleteRequest request, Done<kvd::v1::DeleteResponse> done);
   void DeletePrefix(const Call& call, kvd::v1::DeletePrefixRequest request,
                     Done<kvd::v1::DeletePrefixResponse> done);
-  void WriteBatch(const Call& call, kvd::v1::BatchRequest request,
-                  Done<kvd::v1::BatchResponse> done);
+  Task<kvd::v1::BatchResponse> WriteBatch(const Call& call, kvd::v1::BatchRequest request);
   Task<kvd::v1::IncrementResponse> Increment(const Call& call, kvd::v1::IncrementRequest request);
 
   // Begins the write for a request, with its fence as the first comparison.

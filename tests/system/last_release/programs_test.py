@@ -49,7 +49,8 @@ def failures(old, tests, programs=BIN):
     """Runs tests of the last release with the programs in a folder. Returns the report of each one that fails."""
     # The release pins versions of gRPC that have no build for the current Python.
     for name in "client/examples/requirements.txt", "tests/system/compat/python/requirements.txt":
-        shutil.copy(ROOT / name, old / name)
+        if not (old / name).samefile(ROOT / name):  # A test may have linked the current folder into the old tree.
+            shutil.copy(ROOT / name, old / name)
     variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     report = old / "report.xml"
     options = ["-m", "long or not long", f"--junitxml={report}", "-o", "junit_logging=all"]

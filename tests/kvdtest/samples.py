@@ -2,9 +2,12 @@
 
 import json
 
+from google.protobuf.json_format import MessageToDict
+
 from kvdtest.backups import flags
 from kvdtest.cluster import Cluster
 from kvdtest.environment import ROOT
+from kvdtest.native import KV, RememberedWrites, contents, result_of
 from kvdtest.stores import answers, run
 from kvdtest.users import Client
 
@@ -51,6 +54,22 @@ def has_logged(member, key):
     return any(key.encode() in file.read_bytes() for file in (member.data_dir / "member/log").glob("*.log"))
 
 
+def remember_writes(client, name):
+    """Leaves a session with each kind of result, and stores the requests so that a later release can retry them."""
+    writes = RememberedWrites(client, f"remembered/{name}/").writes
+    client.do(KV + "Put", key=f"retries/{name}", value=json.dumps(writes, default=bytes.hex))
+
+
+def retry_remembered_writes(client):
+    results = {}
+    for name, writes in contents(client, "retries/").items():
+        for number, (method, fields) in enumerate(json.loads(writes)):
+            fields["write_id"]["session"] = bytes.fromhex(fields["write_id"]["session"])
+            result = result_of(client, method, **fields)
+            results[f"{name} {number} {method}"] = result if isinstance(result, dict) else MessageToDict(result)
+    return results
+
+
 def cluster_answers(member, store, version):
     """Adds to `answers` what etcd's key and user API does not show, as far as the release `version` has it."""
     client = Client(member, store.token)
@@ -68,4 +87,6 @@ def cluster_answers(member, store, version):
         }
     if numbers(version) >= (0, 4):
         found["days to live"] = client.do("/kvd.v1.KV/GetTtl", key="expiring").ttl_seconds // 86400
+    if numbers(version) >= (0, 5):
+        found["retries"] = retry_remembered_writes(client)
     return found

@@ -22,6 +22,7 @@ from kvdtest.environment import KVD, clean_environment
 from kvdtest.json_client import JsonClient, b64
 from kvdtest.load import Load
 from kvdtest.metrics import metric
+from kvdtest.native import KV, acquire
 from kvdtest.ports import free_ports
 from kvdtest.releases import await_restorable
 from kvdtest.samples import (
@@ -33,6 +34,7 @@ from kvdtest.samples import (
     cluster_answers,
     has_logged,
     numbers,
+    remember_writes,
     three_members,
 )
 from kvdtest.stores import PASSWORD, Store, answers, fill, run, single
@@ -92,6 +94,9 @@ def use_features(cluster, store, version):
         await_condition("the declared user", lambda: store.log_in("declared"))
     if numbers(version) >= (0, 4):
         insist("/kvd.v1.KV/PutWithTtl", key="expiring", ttl_seconds=10 * 86400 + 3600)
+    if numbers(version) >= (0, 5):
+        remember_writes(root, "in the log")
+        root.do(KV + "Put", key="fenced", fence=acquire(root, "lock")[1])
 
 
 def start_load(cluster, token):
@@ -171,6 +176,8 @@ def record_cluster(version, file, folder):
         writer = fill(Store(cluster.start().members[0]), seed=1, steps=80)
         writer.compact()
         writer.compacts = False
+        if numbers(version) >= (0, 5):
+            remember_writes(Client(cluster.members[0], writer.store.token), "in the state")
         for member in cluster.members:  # What was written so far goes into the files of the state.
             assert member.stop() == 0
         cluster.flags += backup_flags(folder)

@@ -45,7 +45,9 @@ class Workload:
         self.holders = {"lock": threading.Lock(), "election": threading.Lock()}
         self.kept_lease = self.call(self.members[0], "lease/grant", TTL=600)["ID"]
         self.put(self.members[0], "kept", lease=self.kept_lease)
-        self.clients = [self.keys, self.grpc, self.leases, self.lock, self.election, self.users, self.maintenance]
+        self.kvctl(self.members[0], "put", "kept for a day", "value", "--ttl=86400")
+        self.clients = [self.keys, self.grpc, self.leases, self.ttls, self.lock, self.election]
+        self.clients += [self.users, self.maintenance]
         rivals = [self.lock, self.election]
         self.requests = self.start((client, self.members) for client in self.clients + rivals)
         self.watches = self.start((self.watch, [member]) for member in self.members)
@@ -185,6 +187,10 @@ class Workload:
             self.kvctl(member, "put", f"expiring/{short}", "", f"--lease={int(short):x}")
         except Interrupted:
             pass  # The lease may have expired already.
+
+    def ttls(self, member):
+        self.kvctl(member, "put", f"expiring/ttl {next(self.numbers)}", "", "--ttl=2")
+        assert 80000 < int(self.kvctl(member, "ttl", "kept for a day")) <= 86400 * 1.05
 
     def hold(self, member, kind, acquire, use):
         """Checks that no two clients hold the lock or lead the election at the same time."""

@@ -49,7 +49,7 @@ def assert_tenant_is_limited(release):
 
 @pytest.mark.needs("weed")
 def test_upgrade_with_a_rollback(baseline, monkeypatch, options, release, report, stack):
-    """The cluster has users, a quota, standbys and a continuous backup."""
+    """The cluster has users, TTLs, a quota, standbys and a continuous backup."""
     old, new = options.baseline_image, options.image
     url, ca = stack.enter_context(s3_server())
     values = backup_values(release, url, ca) | {"replicaCount": 5, "auth": {"enabled": True}}
@@ -58,12 +58,16 @@ def test_upgrade_with_a_rollback(baseline, monkeypatch, options, release, report
     monkeypatch.setenv("KVCTL_USER", f"root:{read_secret(release, 'kvd-root')['password']}")
     await_kvctl(release, "kvd-0", "user", "add", "tenant:secret", "--prefix=tenant/")
     in_pod(release, "kvd-0", "quota", "set", "tenant/", "--keys=1")
+    in_pod(release, "kvd-0", "put", "kept for a day", "v", "--ttl=86400")
     cluster, ids = release.cluster_id(), release.ids()
 
     def check(first, others):
         await_images(release, first, *[others] * 4)
+        in_pod(release, "kvd-0", "put", "brief", "v", "--ttl=2")
         settle(load)
         assert_tenant_is_limited(release)
+        assert 80000 < int(in_pod(release, "kvd-1", "ttl", "kept for a day").stdout) <= 86400 * 1.05
+        await_condition("a TTL to end", lambda: in_pod(release, "kvd-1", "get", "brief", check=False).returncode == 8)
 
     with release.load() as load:
         check(old, old)

@@ -96,8 +96,7 @@ metrics:
     labels: {}
     # -- Labels to add to each alert, such as `team: storage`.
     alertLabels: {}
-    # -- URL of your copy of docs/operate/troubleshooting.md. Each alert links to its own section of that
-    # page.
+    # -- URL of your copy of docs/operate/troubleshooting.md. Each alert links to its entry on that page.
     runbookUrl: docs/operate/troubleshooting.md
     # -- Alerts to leave out, such as `KvdSlowPeer`.
     disabled: []

@@ -275,8 +275,8 @@ std::vector<Command> MaintenanceCommands() {
                     {.name = "list", .summary = "List all active alarms", .run = ListAlarms}}},
       {.name = "defrag",
        .summary = "No-op, for compatibility: kvd reclaims space automatically",
-       .text = "This command exists so that scripts written for etcd keep working. Unlike in\n"
-               "etcd, compacted values may remain on disk; use `kvctl erase` to remove them.",
+       .text = "This command exists so that scripts written for etcd keep working. As in etcd,\n"
+               "compacted values may remain on disk; use `kvctl erase` to remove them.",
        .run = Defragment},
       {.name = "downgrade",
        .summary = "Validate, enable or cancel a downgrade (for etcd compatibility)",

@@ -278,7 +278,7 @@ Flags SecurityFlags(Config& config) {
        "lifetime of self-signed certificates in years", "1", kAnyTls},
 
       {"auth-root-password-file", Into(config.services.auth.root_password_file),
-       "file with the root password; enables authentication permanently", "none", kUsers},
+       "file with the root password; keeps authentication enabled", "none", kUsers},
       {"auth-new-clusters-only", Into(config.discovery.auth_new_clusters_only),
        "in a StatefulSet, use --auth-root-password-file only for a new cluster, not for an "
        "upgraded one",

@@ -42,7 +42,7 @@ def release(request, stack, options):
 
 @pytest.fixture
 def report(request, record_property):
-    """Adds measurements to the summary of the run, as a row for results.md."""
+    """Adds measurements to the summary of the run."""
     name, began = request.node.name.removeprefix("test_"), time.monotonic()
     return lambda *facts: record_property(
         "result", f"| `{name}` | passed | {time.monotonic() - began:.0f} s | {'; '.join(facts)} |"

@@ -1,6 +1,6 @@
 """Measures how one degraded member out of three affects clients, for kvd and etcd. Takes about five minutes.
 
-Prints the table in docs/design/performance.md and plots latency over time. Exits with 1 if kvd misses a target.
+Prints a table and plots latency over time. Exits with 1 if kvd misses a target.
 """
 
 import argparse

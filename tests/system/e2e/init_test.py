@@ -131,7 +131,7 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
         return f"--endpoints https://{address}:2379 --cacert new-ca.crt --cert {stem}.crt --key {stem}.key"
 
     cart = f"etcdctl --dial-timeout 20s --command-timeout 20s {flags(FOLDER / 'clients/cart/client')}"
-    run(f"{cart} put shop/open yes")
+    run(f"{cart} put /shop/open yes")
     assert "permission denied" in run(f"{cart} get k", False)
     assert "certificate" in run(f"kvctl --context= {flags('old/client')} get k", False)
     run("openssl verify -CAfile new-ca.crt old/server.crt", False)
@@ -142,7 +142,7 @@ def test_the_page_replaces_the_ca_and_sets_up_client_certificates(new_cluster):
 def test_the_page_revokes_all_certificates_of_a_user_and_no_other(new_cluster):
     def get_with(copy, succeeds=None):
         flags = f"--cacert kvd-cluster/ca.crt --cert {copy}/client.crt --key {copy}/client.key"
-        return run(f"kvctl --context= --endpoints {address}:2379 {flags} get shop/k --count-only", succeeds)
+        return run(f"kvctl --context= --endpoints {address}:2379 {flags} get /shop/k --count-only", succeeds)
 
     (address,) = addresses(1)
     run(f"kvctl init {address} {IN_PLACE}")

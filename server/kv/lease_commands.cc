@@ -181,7 +181,7 @@ absl::Status CheckLeaseShare(std::string_view user, int64_t owned, size_t total)
       ErrorDetails::REASON_LIMIT_REACHED,
       ResourceExhausted(
           "too many leases: user {} owns {}, and its share is {}; revoke unused leases, or ask an "
-          "administrator to check `kvctl lease owners`",
+          "administrator to check kvctl lease owners",
           user, owned, share),
       share);
 }

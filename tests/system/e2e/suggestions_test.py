@@ -53,3 +53,14 @@ def test_values_are_not_mistaken_for_suggestions(new_cluster):
     cluster = new_cluster(1).start()
     cluster.kvctl("put", "k", "see `kvctl status`")
     assert cluster.kvctl("get", "k").stdout == "see `kvctl status`"
+
+
+def test_advice_for_an_administrator_lacks_the_login_of_the_user_who_was_refused(new_cluster):
+    cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
+    cluster.kvctl("quota", "set", "/shop/", "--keys=1")
+    cluster.kvctl("user", "add", "cart:secret", "--prefix=/shop/")
+    Client(cluster.members[0]).enable()
+    cluster.kvctl("--user=cart:secret", "put", "/shop/1", "v")
+    error = cluster.kvctl("--user=cart:secret", "put", "/shop/2", "v", check=False).stderr
+    assert "kvctl quota set" in error
+    assert "--user" not in error

@@ -214,17 +214,20 @@ class PendingRead {
     return has_value ? current.record->value.size() : 0;
   }
 
-  // Returns the key's record if it is in memory and may be sent now.
-  std::optional<Mvcc::Current> FindSmallCached() const {
+  // Returns the key's record if it is in memory and may be sent now. If there is no room for it,
+  // tells the scheduler its size, so that no thread builds the response only to discard it.
+  std::optional<Mvcc::Current> FindSmallCached() {
     if (!ReadsOneCurrentKey(request_)) return std::nullopt;
     std::optional<Mvcc::Current> current = parts_.store.mvcc()->FindCurrent(request_.key());
     const size_t bytes = current ? request_.key().size() + ValueBytes(*current) : 0;
     if (bytes <= kBurstInlineReadBytesMax) return current;
+    if (!HeldMemory(scheduling_.memory).MayRespond(bytes)) {
+      scheduling_.known_bytes = bytes;
+      return std::nullopt;
+    }
     // It is a burst if earlier linearizable reads are still queued on the raft loop.
     const bool burst = !serializable_ && parts_.replica.answers_delayed();
-    const bool fits =
-        !burst && bytes <= kInlineReadBytesMax && HeldMemory(scheduling_.memory).MayRespond(bytes);
-    return fits ? std::move(current) : std::nullopt;
+    return !burst && bytes <= kInlineReadBytesMax ? std::move(current) : std::nullopt;
   }
 
   absl::StatusOr<Result> ResultOf(Mvcc::Current current) {

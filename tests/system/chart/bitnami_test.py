@@ -108,6 +108,8 @@ def test_the_commands_move_the_data(stack, folder, etcd_program, application, pa
             etcd.kvctl(*command.split())
         follow(blocks(PAGE, "If etcd has a password")[0])
         os.environ["KVCTL_USER"] = f"root:{PASSWORD}"
+    else:  # The chart generates a root password, with which kvctl then calls an etcd that has no users.
+        follow("echo generated | kubectl -n $NS create secret")
     pods.tend()
     first.await_log(re.search("kvd-0 logs `(.*?)`", (ROOT / PAGE).read_text())[1])
     assert "found 0 leases" in follow(*blocks(PAGE, "2. Stop writes")[1:]).stdout

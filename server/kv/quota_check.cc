@@ -15,7 +15,7 @@ bool ExceedsLimit(int64_t usage, int64_t limit) { return limit > 0 && usage > li
 
 absl::Status QuotaError(const std::string& prefix, std::string_view why, std::string_view advice,
                         std::string_view flag) {
-  // The command has no quotes, or kvctl would add the login of the user who was refused.
+  // The command has no quotes, or kvctl would add the credentials of the user who was refused.
   return kQuotaExceededTag.AddTo(
       ResourceExhausted("quota exceeded for prefix \"{}\": {}; nothing was changed; {}, or ask an "
                         "administrator to raise {} with kvctl quota set",

@@ -55,7 +55,7 @@ def test_values_are_not_mistaken_for_suggestions(new_cluster):
     assert cluster.kvctl("get", "k").stdout == "see `kvctl status`"
 
 
-def test_advice_for_an_administrator_lacks_the_login_of_the_user_who_was_refused(new_cluster):
+def test_advice_for_an_administrator_lacks_the_credentials_of_the_refused_user(new_cluster):
     cluster = new_cluster(1, ["--bcrypt-cost=4"]).start()
     cluster.kvctl("quota", "set", "/shop/", "--keys=1")
     cluster.kvctl("user", "add", "cart:secret", "--prefix=/shop/")

@@ -514,6 +514,24 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
                     path(""));
 }
 
+// Fails if a member runs in its host's folder. It would load the new secrets before their turn, and
+// the data of a retired member would be deleted along with its old secrets.
+absl::Status CheckHoldsNoData(const ClusterFolder& folder) {
+  for (const std::string& host : folder.List("hosts")) {
+    const std::string setting = SettingOf(folder, "hosts/" + host, "data-dir");
+    if (setting.empty()) continue;
+    std::error_code ignored;  // A path that doesn't exist resolves to an empty one.
+    const auto home = std::filesystem::canonical(folder.Path("hosts/" + host), ignored);
+    const auto data = std::filesystem::canonical(home / setting, ignored);
+    if (!data.string().starts_with((home / "").string())) continue;
+    return FailedPrecondition(
+        "{} is a member's data directory, but retiring a host moves and rewrites the folders in "
+        "{}; stop the member, and run it from a copy of its folder with the data moved there",
+        data.string(), folder.Path("hosts"));
+  }
+  return absl::OkStatus();
+}
+
 Outcome RetireHosts(const FolderArguments& arguments) {
   ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir));
   ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
@@ -528,6 +546,7 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
   RETURN_IF_ERROR(CheckSettingsEditable(folder));
+  RETURN_IF_ERROR(CheckHoldsNoData(folder));
   // Generate secrets only on the first run, and reuse them if the command is repeated. The file
   // retiring/hosts records which hosts the first run was for.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));

@@ -346,6 +346,17 @@ def test_retire_names_every_setting_that_may_be_a_secret():
     assert steps.count("planted") == 1  # That is the path of the users file. Other values may be the secret itself.
 
 
+@pytest.mark.parametrize("running", ["kept", "gone"])
+@pytest.mark.parametrize("absolute", [False, True])
+def test_retire_changes_nothing_while_a_member_keeps_its_data_in_the_folder(running, absolute):
+    data = FOLDER / "hosts" / running / "data"
+    run(f"kvctl init kept gone --config-dir . --data-dir {data.absolute() if absolute else 'data'}; mkdir {data}")
+    before = files()
+    assert f"hosts/{running}/data" in run("kvctl retire gone", False)
+    assert files() == before
+    run(f"mv {data} elsewhere; kvctl retire gone")
+
+
 def test_no_new_secret_goes_to_either_of_two_retired_hosts():
     run("kvctl init a b c gone1 gone2; echo 'name: other' >> kvd-cluster/hosts/gone2/kvd.yaml")
     steps = run("kvctl retire gone1 gone2")

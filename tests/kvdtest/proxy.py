@@ -15,7 +15,8 @@ class Link:
         self.proxy, self.client, self.member = proxy, client, member
         self.server = socket.create_connection(("127.0.0.1", member.client_port))
         self.muted = False
-        self.delayed = None  # A request that the member has not received yet.
+        self.delay_until = None
+        self.delayed = b""  # A request that the member has not received yet.
         self.received = 0
         for end in self.client, self.server:
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -27,10 +28,10 @@ class Link:
     def forward_requests(self):
         with contextlib.suppress(OSError):
             while data := self.client.recv(1 << 16):
-                if self.delayed:
-                    continue  # This also hides from the member that the client has canceled the request.
-                if self.proxy.delay_at and self.proxy.delay_at in data:
-                    self.proxy.delay_at, self.delayed = None, data
+                if self.delay_until:
+                    # Dropping the rest hides from the member that the client has canceled the request.
+                    if self.delay_until not in self.delayed:
+                        self.delayed += data
                     continue
                 if self.proxy.mute_at and self.proxy.mute_at in data:
                     self.muted = True
@@ -61,7 +62,6 @@ class Proxy:
     def __init__(self, *members):
         self.members = members
         self.mute_at = None  # A connection that sends these bytes gets no more responses.
-        self.delay_at = None  # The next request with these bytes is held back until deliver().
         self.response_bytes_max = float("inf")  # A connection is cut when it would get more.
         self.cuts = 0
         self.links = []
@@ -94,8 +94,14 @@ class Proxy:
     def cut(self):
         self.route(*self.members)
 
+    def delay(self, until):
+        """Holds back what the open connections send, up to the bytes `until`. That includes the request's headers,
+        which can arrive separately and would start its deadline in the member."""
+        for link in self.links:
+            link.delay_until = until
+
     def deliver(self):
-        (link,) = (link for link in self.links if link.delayed)
+        (link,) = (link for link in self.links if link.delayed and link.delay_until in link.delayed)
         link.server.sendall(link.delayed)
 
     def __enter__(self):

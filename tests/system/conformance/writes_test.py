@@ -75,7 +75,8 @@ def test_a_write_whose_response_is_lost_has_its_first_result(store, proxy, clien
 
 @every_language
 def test_a_delayed_attempt_does_not_overwrite_a_later_write(store, proxy, client):
-    proxy.delay_at = b"the first value"
+    client.do("put", key="k", value="")  # With a connection and a session, the next request is the put itself.
+    proxy.delay(until=b"the first value")
     client.do("put", key="k", value="the first value")
     client.do("put", key="k", value="the second value")
     before = calls(store, "Put")

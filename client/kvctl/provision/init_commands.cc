@@ -514,20 +514,19 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
                     path(""));
 }
 
-// Fails if a member runs in its host's folder. It would load the new secrets before their turn, and
-// the data of a retired member would be deleted along with its old secrets.
+// Fails if a host's folder has a subdirectory, which `kvctl init` never creates. It may hold data
+// or backups, and the last step would delete a retired host's along with its old secrets.
 absl::Status CheckHoldsNoData(const ClusterFolder& folder) {
   for (const std::string& host : folder.List("hosts")) {
-    const std::string setting = SettingOf(folder, "hosts/" + host, "data-dir");
-    if (setting.empty()) continue;
-    std::error_code ignored;  // A path that doesn't exist resolves to an empty one.
-    const auto home = std::filesystem::canonical(folder.Path("hosts/" + host), ignored);
-    const auto data = std::filesystem::canonical(home / setting, ignored);
-    if (!data.string().starts_with((home / "").string())) continue;
-    return FailedPrecondition(
-        "{} is a member's data directory, but retiring a host moves and rewrites the folders in "
-        "{}; stop the member, and run it from a copy of its folder with the data moved there",
-        data.string(), folder.Path("hosts"));
+    for (const std::string& name : folder.List("hosts/" + host)) {
+      const std::string path = folder.Path(fmt::format("hosts/{}/{}", host, name));
+      if (std::error_code ignored; !std::filesystem::is_directory(path, ignored)) continue;
+      return FailedPrecondition(
+          "{} is a directory that may hold data, but retiring a host moves and rewrites the "
+          "folders in {}; move it out, and if a member runs there, run it from a copy of its "
+          "folder",
+          path, folder.Path("hosts"));
+    }
   }
   return absl::OkStatus();
 }

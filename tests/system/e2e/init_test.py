@@ -347,12 +347,12 @@ def test_retire_names_every_setting_that_may_be_a_secret():
 
 
 @pytest.mark.parametrize("running", ["kept", "gone"])
-@pytest.mark.parametrize("absolute", [False, True])
-def test_retire_changes_nothing_while_a_member_keeps_its_data_in_the_folder(running, absolute):
-    data = FOLDER / "hosts" / running / "data"
-    run(f"kvctl init kept gone --config-dir . --data-dir {data.absolute() if absolute else 'data'}; mkdir {data}")
+@pytest.mark.parametrize(("setting", "name"), [("data", "data"), (".", "member"), ("/var/lib/kvd", "set-by-a-flag")])
+def test_retire_changes_nothing_while_a_member_keeps_its_data_in_the_folder(running, setting, name):
+    data = FOLDER / "hosts" / running / name
+    run(f"kvctl init kept gone --config-dir . --data-dir {setting}; mkdir {data}")
     before = files()
-    assert f"hosts/{running}/data" in run("kvctl retire gone", False)
+    assert str(data) in run("kvctl retire gone", False)
     assert files() == before
     run(f"mv {data} elsewhere; kvctl retire gone")
 

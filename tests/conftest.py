@@ -44,10 +44,15 @@ def add_markers(item):
         # Tests find etcd's programs only through these functions, so nobody can forget the marker.
         if {"require_program", "etcd_programs"} & vars(item.module).keys():
             item.add_marker("etcd")
+        # The part `etcd` also uses the release build, which has no simulation.
+        if not any(map(item.get_closest_marker, ("etcd", "sim"))):
+            item.add_marker("optimized")
     if folder == "hostile":
         item.add_marker("hostile")
         # One worker runs all attacks, because each of them may keep two cores busy.
         item.add_marker(pytest.mark.xdist_group("attacks"))
+        if hasattr(item, "callspec") and item.callspec.params.get("plain_and_tls") == "tls":
+            item.add_marker("costly")
 
 
 @pytest.hookimpl(wrapper=True)

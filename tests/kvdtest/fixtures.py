@@ -11,7 +11,7 @@ import pytest
 
 from kvdtest.certificates import RSA, Authority, write_secret
 from kvdtest.cluster import Cluster
-from kvdtest.environment import BIN, ROOT, SANITIZED, TOLERATE_SLOW_MEMBERS, clean_environment
+from kvdtest.environment import ROOT, SANITIZED, TOLERATE_SLOW_MEMBERS, clean_environment
 from kvdtest.ports import releasing_ports
 from kvdtest.s3_servers import CREDENTIALS
 
@@ -129,10 +129,3 @@ def tolerate_slow_members(isolation):
 def s3_credentials():
     """kvd and kvctl find the credentials of the tests' S3 servers in the environment."""
     os.environ.update(CREDENTIALS)
-
-
-@pytest.fixture
-def release_build():
-    """Skips a test of the shipped programs in a build for development."""
-    if (BIN / "kvsim").exists():
-        pytest.skip("needs a release build; set KVD_BIN=build/release/bin")

@@ -104,7 +104,8 @@ def test_the_search_for_marks_finds_one_in_kvsim():
     assert "raft.majority_holds_an_old_term" in marks_in(KVSIM)
 
 
-@pytest.mark.usefixtures("release_build")
+@pytest.mark.long
+@pytest.mark.optimized
 @pytest.mark.parametrize("program", ["kvd", "kvctl"])
 def test_the_shipped_programs_have_no_marks(program):
     assert not marks_in(BIN / program)

@@ -105,10 +105,10 @@ def test_the_python_libraries_are_installed_again_only_for_another_python(folder
 
 @pytest.mark.parametrize(
     "arguments, runs",
-    [([], ["build/dev/bin core or sim"]), (["all"], ["build/dev/bin sim", "build/release/bin not sim and not long"])],
+    [([], ["build/dev/bin core or sim"]), (["all"], ["build/dev/bin not long and not costly"])],
     ids=["test", "test_all"],
 )
-def test_the_core_tests_run_once(folder, arguments, runs):
+def test_the_tests_run_once_and_need_only_the_dev_build(folder, arguments, runs):
     done = dev(folder, PYTHON | {"cmake": "true", "ctest": "true"}, "test", *arguments)
     assert done.returncode == 0, done.stderr
     assert (folder / "runs").read_text().splitlines() == runs

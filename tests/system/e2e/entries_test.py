@@ -53,6 +53,7 @@ def test_many_comparisons_of_deleted_keys_cost_at_most_twice_as_much_as_writing_
     assert metric(member, "process_cpu_seconds_total") - before < 2 * before
 
 
+@pytest.mark.costly
 @pytest.mark.no_sanitizers
 def test_a_compaction_of_long_keys_fits_the_memory(limited):
     for n in range(180):

@@ -182,8 +182,8 @@ def test_members_with_ip_addresses_need_no_name_server():
         await_condition("the cluster to serve", serves)
 
 
-@pytest.mark.no_sanitizers
-@pytest.mark.usefixtures("release_build")
+@pytest.mark.long
+@pytest.mark.optimized
 def test_the_programs_are_hardened():
     for program in "kvd", "kvctl":
         elf = subprocess.check_output(["readelf", "-Wdl", "--dyn-syms", BIN / program], text=True)

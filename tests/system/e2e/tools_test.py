@@ -290,7 +290,8 @@ def test_check_cluster_reads_at_a_learner(cluster, learner):
     assert "PASS: member standby has applied the write\n" in kvctl(*check, endpoints=voter).stdout
 
 
-@pytest.mark.skipif(BIN.parent.name != "release", reason="only the release build is linked for a fast start")
+@pytest.mark.long
+@pytest.mark.optimized
 def test_kvctl_starts_without_loading_libcurl_or_the_grpc_libraries_of_debian():
     loaded = subprocess.run(["ldd", BIN / "kvctl"], capture_output=True, text=True, check=True).stdout
     assert "libcurl" not in loaded, "add the new libcurl function to client/kvctl/lazy_curl.cc"

@@ -210,14 +210,13 @@ def return_unfenced(sites, old_id):
 
 
 def restore_onto_old_volumes(sites):
-    """The operator has uninstalled the east's release but kept its volumes, which the page's check must reveal."""
+    """The operator has uninstalled the east's release but kept its volumes, so the pods must halt."""
     sites.east.uninstall()
-    result = sites.run(
-        blocks(PAGE, "Fail over to the second cluster")[2], sites.last_cluster(), swapped=True, check=False
-    )
-    assert result.returncode != 0 and "STATUS: deployed" in result.stdout, result
-    sites.east.await_put("on-old-volumes")
-    assert "split-brain" in sites.east.keys()
+    commands = blocks(PAGE, "Fail over to the second cluster")[2].replace("--timeout 1h", "--timeout 10s")
+    assert sites.run(commands, sites.last_cluster(), swapped=True, check=False).returncode != 0
+    logs = ("kubectl", "-n", sites.east.namespace, "logs", "kvd-0")
+    await_condition("kvd-0 to halt", lambda: "HALTED: --restore-cluster-id" in sh(*logs, check=False).stdout)
+    assert not sites.east.put("on-old-volumes")
 
 
 def test_fail_over_to_another_cluster_and_back(stack, folder, options, report, monkeypatch):

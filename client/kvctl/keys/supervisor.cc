@@ -1,5 +1,6 @@
 #include "client/kvctl/keys/supervisor.h"
 
+#include <fcntl.h>
 #include <poll.h>
 #include <sys/prctl.h>
 #include <sys/signalfd.h>
@@ -182,12 +183,19 @@ class SupervisorProcess {
       Exit({Packet::kCannotRun, ECANCELED});
     }
     const pid_t supervisor = getpid();
+    std::array<int, 2> gate{};
+    if (pipe2(gate.data(), O_CLOEXEC) != 0) Exit({Packet::kCannotRun, errno});
     child_ = fork();
     if (child_ < 0) Exit({Packet::kCannotRun, errno});
     if (child_ > 0) {
       setsid();
+      for (const int end : gate) close(end);
       return;
     }
+    // Wait until the supervisor has left the group. If SIGKILL for the group could still reach it,
+    // nothing would stop the program's children in other groups.
+    close(gate[1]);
+    if (char byte = 0; read(gate[0], &byte, 1) != 0) Exit({Packet::kCannotRun, errno});
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() != supervisor) _exit(1);
     for (std::string& variable : variables) putenv(variable.data());

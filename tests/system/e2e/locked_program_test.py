@@ -12,6 +12,7 @@ import pytest
 
 from kvdtest.cluster import await_condition
 from kvdtest.environment import BIN, TIMEOUT
+from kvdtest.faults import preload
 from kvdtest.pidfd import pidfd_open, pidfd_send_signal
 from kvdtest.programs import alias
 from kvdtest.terminal import Terminal
@@ -99,6 +100,14 @@ def test_the_program_dies_with_kvctl(lock, victim):
     assert b"kvctl" not in pathlib.Path(f"/proc/{parent}/cmdline").read_bytes()  # `pkill -f` would kill both.
     os.kill({"kvctl": kvctl.pid, "group": -kvctl.pid, "parent": parent}[victim], signal.SIGKILL)
     await_condition("all processes to exit", lambda: not running(pids))
+
+
+def test_the_program_starts_only_when_its_parent_would_survive_the_group(single, folder):
+    program = "import os; print(os.getpgid(0), os.getpgid(os.getppid()))"
+    kvctl = [*preload("slow_setsid", folder), BIN / "kvctl", f"--endpoints={single.endpoints}"]
+    output = subprocess.check_output([*kvctl, "lock", "job", "--", sys.executable, "-c", program], timeout=TIMEOUT)
+    group, group_of_parent = map(int, output.split())
+    assert group == os.getpgid(0) != group_of_parent
 
 
 def test_the_program_is_stopped_if_the_cluster_hangs(single, lock):

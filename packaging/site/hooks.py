@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 
 from dialect import LINK, Translator
+from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.exceptions import PluginError
 from mkdocs.structure.files import File
 
@@ -93,3 +94,16 @@ def on_page_markdown(markdown, page, config, files):
     # Most readers use kvd, so the search ranks the pages about its code and its history lower.
     if not page.file.src_uri.startswith("docs/"):
         page.meta["search"] = {"boost": 0.3}
+
+
+def on_post_build(config: MkDocsConfig) -> None:
+    """Corrects lunr, the theme's search engine (https://github.com/olivernn/lunr.js/issues/503).
+
+    It identifies a node of its word graph by the labels and IDs of the edges, without separators. So it confuses nodes
+    whose labels are digits, and then finds nothing for any prefix of the affected words.
+    """
+    (worker,) = pathlib.Path(config.site_dir).glob("assets/javascripts/workers/search.*.js")
+    script, count = re.subn(r"\b(\w)=\1\+\w\+\w\.id\b", r'\g<0>+","', worker.read_text("utf-8"))
+    if count != 1:
+        raise PluginError(f"lunr has changed in {worker.name}; update or delete on_post_build in {__file__}")
+    worker.write_text(script, "utf-8")

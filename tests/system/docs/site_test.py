@@ -2,6 +2,7 @@
 
 import functools
 import http.server
+import random
 import re
 import shutil
 import subprocess
@@ -87,9 +88,14 @@ def test_tabs_search_and_reference_need_no_other_host(folder, stack):
         browser.get(f"{site}/index.html?q={query}")
         script = "return [...document.querySelectorAll('.md-search-result__item > a:first-child')].map(a => a.href)"
         await_text(".md-search-result__meta", "matching document")
-        await_condition(f"results for {query}", lambda: bool(browser.execute_script(script)))
         first = browser.execute_script(script)[:3]
         assert any(f"/docs/{page}.html" in link for link in first), f"{query}: {first}"
+
+    # Unless the hooks correct it, the search engine loses some of these words and invents others.
+    words = sorted(map(str, random.Random(1).sample(range(10**6), 20_000)))
+    (worker,) = folder.glob("site/assets/javascripts/workers/search.*.js")
+    script = f"{worker.read_text()}\nreturn self.lunr.TokenSet.fromArray(arguments[0]).toArray()"
+    assert set(browser.execute_script(script, words)) ^ set(words) == set()
 
     browser.get(f"{site}/reference/index.html")
     browser.find_element("link text", "kvd::Lock").click()

@@ -109,8 +109,11 @@ absl::Status WaitingPort::Start(const HttpOptions& port) {
                   &tracer_);
   admin_.AddTo(rpcs);
   const auto reject = [this](const auto& call, const auto&) {
-    call->Send(OnlyStatus(kTryAnotherMemberTag.AddTo(WithReason(
-        ErrorDetails::REASON_NO_MEMBER, Unavailable("no member serves here: {}", reason_())))));
+    const std::string reason = reason_();
+    const absl::Status error = Unavailable("no member serves here; waiting for: {}",
+                                           reason.empty() ? "its startup" : reason);
+    call->Send(
+        OnlyStatus(kTryAnotherMemberTag.AddTo(WithReason(ErrorDetails::REASON_NO_MEMBER, error))));
   };
   methods.emplace(kAnyPath, RpcMethod{.takes_stream = true, .start = reject});
   // kvd.v1.KV rejects its calls in the same way, but needs the error in its own format.

@@ -428,7 +428,7 @@ def test_a_process_that_does_not_serve_reports_what_it_waits_for():
         assert status(first).returncode == 5
         refused = cluster.kvctl("put", "k", "v", endpoints=first.endpoint, check=False, timeout="3s")
         assert refused.returncode != 0
-        assert "no member serves here: " in refused.stderr
+        assert "no member serves here; waiting for: " in refused.stderr
         assert "may have been applied" not in refused.stderr
         said, asked = plan(second)
         assert "none of the responding processes has data" in said

@@ -156,7 +156,7 @@ def test_a_process_that_is_not_a_member_answers_without_a_login():
         await_condition("the status of m1", lambda: "waiting for: " in ask("status"))
         assert "none of the responding processes has data" in ask("recover plan")
         assert "there is no bootstrap marker" in ask("recover forget 7")
-        assert "no member serves here: " in ask("get k --dial-timeout=100ms")
+        assert "no member serves here; waiting for: " in ask("get k --dial-timeout=100ms")
 
 
 def test_a_process_that_is_not_a_member_needs_the_password_of_root_from_its_file():

@@ -31,7 +31,7 @@ def console(release):
                     notes = notes.replace(f"localhost:{ports[2]}", ports[1])
                 if "localhost:" not in notes:
                     break
-            client, admin = re.findall(r"http://127\S+", notes)
+            client, admin = re.findall(r"http://127[^\s)]+", notes)
             for url in client, admin:
                 assert "<html" in get(url), f"{url} is not the console"
             yield admin

@@ -207,6 +207,7 @@ def test_the_notes_fit_on_one_screen_and_name_what_is_missing():
         assert fact in notes(worst)
     assert "auth.enabled=true" in notes({}) and "auth.enabled=true" not in notes(SECURED)
     assert "kvctl auth token" in notes({}) and "token" not in notes({"auth": {"enabled": False}})
+    assert "http://localhost:2381/" in notes({}) and "2381" not in notes({"config": {"console": False}})
     assert "odd number" in notes({"replicaCount": 4}) and "odd number" not in notes({})
 
 

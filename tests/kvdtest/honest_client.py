@@ -14,6 +14,7 @@ import select
 import sys
 import time
 
+from kvdtest.environment import TIMEOUT
 from kvdtest.grpc_client import Connection
 from kvdtest.protos import etcd, pool
 
@@ -52,7 +53,7 @@ def main():
                 raise ConnectionError("the request was refused")
             assert got.kvs[0].value == value.encode(), f"put {value}, but got {got}"
         except OSError:
-            assert time.monotonic() - last_answer < 2 * TTL, "the honest client is not served any more"
+            assert time.monotonic() - last_answer < TIMEOUT, "the honest client is not served any more"
             failed += 1
             if connection is not None:
                 connection.socket.close()

@@ -96,7 +96,8 @@ void Node::Run(MemberData data) {
   leases_ = std::make_unique<LeaseManager>(
       context_.runtime, store(), *replica_,
       config_.replica.tick * config_.replica.raft.election_ticks, config_.lease_metrics);
-  leases_->SetPaused(identity().awaits_second_voter);
+  leases_->SetPaused(IsReplaying() || identity().awaits_second_voter);
+  ResumeLeasesAfterReplay();
   for (const BackgroundTask::Factory& create : config_.tasks) {
     tasks_.push_back(create({context_.runtime, *replica_, store(), backend(), context_.env,
                              disk_.Path("member/outgoing")}));
@@ -272,6 +273,21 @@ void Node::AwaitData(absl::AnyInvocable<void() &&> done) {
   context_.actor.Post([this, done = std::move(done)]() mutable { LookForData(std::move(done)); });
 }
 
+bool Node::IsReplaying() const {
+  return machine_->applied().index < commit_at_start_ &&
+         machine_->health() != raft::Health::kStalled;
+}
+
+// A member can lead while it replays its log, but it serves no clients, so they may have nowhere to
+// renew their leases. If it also awaits a second voter, LookForData ends the pause.
+void Node::ResumeLeasesAfterReplay() {
+  if (!IsReplaying()) {
+    if (!identity().awaits_second_voter) leases_->SetPaused(false);
+    return;
+  }
+  context_.After(kDataPollInterval, [this] { ResumeLeasesAfterReplay(); });
+}
+
 // Polls until the state is fit to serve clients, and then calls `done`. Meanwhile, reports what the
 // member is waiting for.
 void Node::LookForData(absl::AnyInvocable<void() &&> done) {
@@ -282,8 +298,7 @@ void Node::LookForData(absl::AnyInvocable<void() &&> done) {
   if (probation_->DelaysClients()) return look_again();
   const bool trusted = machine_->store().IsTrusted();
   const Position applied = machine_->applied();
-  const bool replays =
-      applied.index < commit_at_start_ && machine_->health() != raft::Health::kStalled;
+  const bool replays = IsReplaying();
   const bool awaits_first_data =
       applied == cluster::kBootstrapPosition && !machine_->members().IsVoter(replica_->id());
   if (trusted && !replays && !awaits_first_data) {

@@ -125,6 +125,8 @@ class Node {
   void OnSuperseded(uint64_t by);
   Task<> AwaitSuccessor(Position base, std::vector<EntryPtr> entries);
   absl::Status ForgetSuperseded(uint64_t cluster_id);
+  bool IsReplaying() const;
+  void ResumeLeasesAfterReplay();
   void LookForData(absl::AnyInvocable<void() &&> done);
   void AddRunningStatus(cluster::NodeStatus& node_status) const;
 

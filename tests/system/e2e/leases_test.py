@@ -9,7 +9,7 @@ import time
 import pytest
 from google.protobuf.message import Message
 
-from kvdtest.cluster import Cluster, await_condition
+from kvdtest.cluster import Cluster, assert_if_idle, await_condition
 from kvdtest.environment import BIN, TIMEOUT
 from kvdtest.faults import start_with_values_in_files
 from kvdtest.grpc_client import DATA, END_STREAM, envelope, frame
@@ -229,3 +229,28 @@ def test_put_with_a_ttl_leaves_a_lease_only_if_it_succeeds(new_cluster):
     assert cluster.kvctl("lease", "list").stdout == "found 0 leases\n"
     assert cluster.kvctl("put", "k", "--ttl=600", stdin="v").stdout == "OK\n"
     assert 300 < int(cluster.kvctl("ttl", "k").stdout) < 660
+
+
+@pytest.mark.hostile
+def test_the_log_replay_does_not_count_against_a_lease(new_cluster):
+    cluster = new_cluster(1)
+    ((member, disk),) = start_with_values_in_files(cluster, 1).items()
+    ttl, watermark = 4, member.data_dir / "member/log/FLOOR"
+
+    def survives():
+        client = Client(member)
+        lease = client.do("Lease/LeaseGrant", TTL=ttl).ID
+        cluster.kvctl("snapshot", "save", str(member.folder / f"flushed-{lease}"))
+        client.do("KV/Put", key="0", ignore_value=True)  # Applying this reads the disk.
+        before = watermark.read_bytes()
+        await_condition("a saved commit", lambda: client.do("KV/Put", key="k") and watermark.read_bytes() != before)
+        member.kill()
+        disk.begin("hanging-values")
+        disk.start_member()
+        time.sleep(2 * ttl)
+        disk.end("hanging-values")
+        cluster.await_healthy()
+        time.sleep(0.5)  # A lease that is overdue expires within this time.
+        return Client(member).do("Lease/LeaseTimeToLive", ID=lease).TTL > 0
+
+    assert_if_idle("a lease that outlasts the replay", survives)

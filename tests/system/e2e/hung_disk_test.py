@@ -21,6 +21,7 @@ STALE = "this member has fallen behind"
 WATCH = {"create_request": {"key": "k"}}
 GUARD = "--shutdown-guard-max-wait=10m"
 READY = "/readyz?verbose"
+STRICT = "--slow-member-tolerance=0s"  # The default. A run with a sanitizer has another one.
 
 
 def is_slow(member):
@@ -35,7 +36,7 @@ def assert_ends_as_stale(stream):
 
 
 def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_cluster, stack):
-    cluster = new_cluster(3)
+    cluster = new_cluster(3, [STRICT])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
     degraded = next(member for member in cluster.members if member is not leader)
@@ -94,7 +95,7 @@ def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_clus
 
 @pytest.mark.parametrize("trouble", ["one member cannot sync", "no member can apply"])
 def test_a_watch_stays_if_no_other_member_would_serve_it_better(new_cluster, trouble):
-    cluster = new_cluster(3)
+    cluster = new_cluster(3, [STRICT])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
     member = next(member for member in cluster.members if member is not leader)
@@ -115,7 +116,7 @@ def test_a_watch_stays_if_no_other_member_would_serve_it_better(new_cluster, tro
 
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_the_shutdown_guard_does_not_count_on_a_voter_whose_disk_hangs(new_cluster, role):
-    cluster = new_cluster(3, [GUARD])
+    cluster = new_cluster(3, [GUARD, STRICT])
     disks = start_with_disk_faults(cluster)
     leader = cluster.leader()
     stopping, follower = (member for member in cluster.members if member is not leader)
@@ -132,7 +133,7 @@ def test_the_shutdown_guard_does_not_count_on_a_voter_whose_disk_hangs(new_clust
 
 
 def test_the_shutdown_guard_does_not_count_on_a_voter_that_cannot_apply(new_cluster):
-    cluster = new_cluster(3, [GUARD])
+    cluster = new_cluster(3, [GUARD, STRICT])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
     stopping, degraded = (member for member in cluster.members if member is not leader)

@@ -55,6 +55,7 @@ def count_keys(member):
     return Client(member).do("KV/Range", key="bulk/", range_end="bulk0", count_only=True).count
 
 
+@pytest.mark.no_sanitizers  # They make one expiry take longer than a read may wait.
 @pytest.mark.parametrize(("members", "megabytes", "free"), [(3, 50, 60), (1, 50, 35)])
 def test_a_mass_expiry_halts_no_member(new_cluster, stack, members, megabytes, free):
     cluster = new_cluster(members, [f"--memory-bytes={180 * MIB}"])

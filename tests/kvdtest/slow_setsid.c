@@ -1,5 +1,4 @@
 // A library for LD_PRELOAD that delays setsid, as a busy machine may.
-#define _GNU_SOURCE
 #include <sys/syscall.h>
 #include <unistd.h>
 

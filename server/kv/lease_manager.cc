@@ -177,7 +177,7 @@ void LeaseManager::OnTransfer() {
         established_ ? lessor_.TtlDeadlines() : TakeReceivedDeadlines();
     if (deadlines.empty()) return;
     kvd::internal::TtlDeadlines message;
-    const absl::Duration now = Now();
+    const absl::Duration now = LessorTime();
     for (const Lessor::Deadline& deadline : deadlines) {
       if (message.leases_size() == kTtlDeadlinesMax) break;
       auto* lease = message.add_leases();
@@ -198,11 +198,12 @@ void LeaseManager::ServeTtlDeadlines(const std::string& request, absl::Duration 
   }
   received_at_ = Now();
   received_deadlines_.clear();
+  const absl::Duration now = LessorTime();
   for (const auto& lease : message.leases()) {
     received_deadlines_.push_back(
-        {lease.id(), lease.granted(), received_at_ + absl::Milliseconds(lease.remaining_ms())});
+        {lease.id(), lease.granted(), now + absl::Milliseconds(lease.remaining_ms())});
   }
-  if (established_ && LeadsIn(term_)) lessor_.AdoptTtlDeadlines(TakeReceivedDeadlines(), Now());
+  if (established_ && LeadsIn(term_)) lessor_.AdoptTtlDeadlines(TakeReceivedDeadlines(), now);
   caller.Answer(std::string());
 }
 
@@ -212,7 +213,12 @@ std::vector<Lessor::Deadline> LeaseManager::TakeReceivedDeadlines() {
 }
 
 void LeaseManager::SetPaused(bool paused) {
-  if (paused_.exchange(paused) && !paused) OnLeadership();
+  handle_->Post([this, paused] {
+    loop_->AssertCurrent();
+    const absl::Duration now = Now();
+    time_paused_ += now - paused_since_.value_or(now);
+    paused_since_ = paused ? std::optional(now) : std::nullopt;
+  });
 }
 
 bool LeaseManager::LeadsIn(uint64_t term) const {
@@ -223,7 +229,7 @@ bool LeaseManager::LeadsIn(uint64_t term) const {
 // leases yet. If it waited for the first grant, Lessor::Begin would treat that lease as inherited
 // from the previous leader and extend it by an election timeout.
 void LeaseManager::CheckLeadership() {
-  if (paused_ || !replica_.leading()) return StopLeading();
+  if (!replica_.leading()) return StopLeading();
   const uint64_t term = replica_.term();
   // Enable OnLeases before OnEstablished loads the leases, so that no change is missed.
   listening_.store(true);
@@ -247,8 +253,8 @@ void LeaseManager::OnEstablished(uint64_t term, ReadResult result) {
   }
   std::vector<Lease> leases = store_.mvcc()->Leases();
   for (Lease& lease : leases) lease = WithNewestCheckpoint(lease);
-  lessor_.Begin(leases, Now());
-  lessor_.AdoptTtlDeadlines(TakeReceivedDeadlines(), Now());
+  lessor_.Begin(leases, LessorTime());
+  lessor_.AdoptTtlDeadlines(TakeReceivedDeadlines(), LessorTime());
   established_ = true;
   ScheduleTick();
 }
@@ -268,7 +274,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
       case LeaseChange::Kind::kClosed:
         // A lease granted under an earlier leader may already have a checkpoint.
         if (const std::optional<Lease> lease = store_.mvcc()->FindLease(change.lease.id)) {
-          lessor_.Granted(WithNewestCheckpoint(*lease), Now());
+          lessor_.Granted(WithNewestCheckpoint(*lease), LessorTime());
         }
         break;
       case LeaseChange::Kind::kExpired:
@@ -279,7 +285,7 @@ void LeaseManager::OnChanges(const std::vector<LeaseChange>& changes) {
         break;
       // The leader deletes the remaining keys, in case the member that began the revoke crashes.
       case LeaseChange::Kind::kPartlyRevoked:
-        lessor_.ExpireNow(change.lease, Now());
+        lessor_.ExpireNow(change.lease, LessorTime());
         break;
       case LeaseChange::Kind::kCheckpointed:
         break;
@@ -313,7 +319,7 @@ void LeaseManager::Tick() {
 
 void LeaseManager::Expire() {
   while (established_ && expiries_in_flight_ < kExpiriesInFlight) {
-    std::vector<Lease> leases = lessor_.TakeExpired(Now(), kLeasesPerExpiry);
+    std::vector<Lease> leases = lessor_.TakeExpired(LessorTime(), kLeasesPerExpiry);
     if (leases.empty()) return;
     ExpireLater(expiry_budget_.Defer(leases, *store_.mvcc(), replica_.Status(), Now()));
     if (leases.empty()) return;
@@ -338,7 +344,7 @@ void LeaseManager::OnExpired(uint64_t term, const std::vector<Lease>& leases,
     for (const Lease& lease : leases) {
       if (!store_.mvcc()->FindLease(lease.id)) lessor_.Ended(lease.id);
     }
-    lessor_.Retry(leases, Now());  // Requeue leases with too many keys for one command.
+    lessor_.Retry(leases, LessorTime());  // Requeue leases with too many keys for one command.
     return Expire();
   }
   if (result.error == ReplicaError::kNone) {
@@ -358,7 +364,7 @@ void LeaseManager::ExpireLater(std::vector<Lease> leases) {
 }
 
 void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
-  lessor_.Retry(leases, Now());
+  lessor_.Retry(leases, LessorTime());
   ScheduleTick();
 }
 
@@ -367,7 +373,7 @@ void LeaseManager::ExpireAgain(const std::vector<Lease>& leases) {
 // order, so a renewal's entry can't overtake the checkpoint that it is meant to clear.
 void LeaseManager::Checkpoint() {
   if (checkpointing_) return;
-  const std::vector<Lease> due = lessor_.TakeCheckpoints(Now(), kLeasesPerCheckpoint);
+  const std::vector<Lease> due = lessor_.TakeCheckpoints(LessorTime(), kLeasesPerCheckpoint);
   if (due.empty()) return;
   checkpointing_ = true;
   replica_.Commit(CheckpointCommand(term_, due), kProposeTimeout,
@@ -477,7 +483,7 @@ void LeaseManager::OnConfirmed(Request request, ReadResult result, uint64_t term
   LeaseResult answer;
   const Index as_of = request.as_of.value_or(UINT64_MAX);
   for (size_t i = 0; i < alive.size(); ++i) {
-    answer.seconds.push_back(alive[i] ? lessor_.SecondsLeft(request.ids[i], Now(), as_of)
+    answer.seconds.push_back(alive[i] ? lessor_.SecondsLeft(request.ids[i], LessorTime(), as_of)
                                       : std::nullopt);
   }
   request.completion.Answer(std::move(answer));
@@ -508,7 +514,7 @@ std::vector<bool> LeaseManager::PredictLiveness(const std::vector<int64_t>& ids)
     if (ended && HasAlarm(*store_.maintenance(), etcdserverpb::CORRUPT)) break;
     if (!known) break;
     alive.push_back(lease && !ended);
-    if (alive.back()) lessor_.Granted(*lease, Now());
+    if (alive.back()) lessor_.Granted(*lease, LessorTime());
   }
   ScheduleTick();
   return alive;
@@ -522,7 +528,7 @@ void LeaseManager::AnswerRenewal(Request request, const std::vector<bool>& alive
   for (size_t i = 0; i < alive.size(); ++i) {
     answer.seconds.emplace_back();
     if (!alive[i]) continue;
-    const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.ids[i], Now());
+    const std::optional<Lessor::Renewal> renewal = lessor_.Renew(request.ids[i], LessorTime());
     if (!renewal) continue;
     if (metrics_.renewed) metrics_.renewed();
     answer.seconds.back() = renewal->ttl;

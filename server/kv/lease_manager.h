@@ -89,8 +89,8 @@ class LeaseManager {
   void OnLeadership();
   // Sends the deadlines of keys with a TTL to the successor. See ReplicaParts::on_transfer.
   void OnTransfer();
-  // While paused, the manager acts as if this member didn't lead, so that no lease expires before
-  // clients can renew it. Pause before the replica starts. Thread-safe.
+  // While paused, leases don't count down, so that none expires before clients can renew it.
+  // Requests are still answered, because other members may already be serving clients.
   void SetPaused(bool paused);
 
   // Renews the leases in `ids`, which must not be empty, and returns their TTLs. The whole batch
@@ -148,6 +148,9 @@ class LeaseManager {
   void Checkpoint() KV_LEASE_LOOP;
   void ServeTtlDeadlines(const std::string& request, absl::Duration timeout, PeerCompletion caller);
   std::vector<Lessor::Deadline> TakeReceivedDeadlines() KV_LEASE_LOOP;
+  absl::Duration LessorTime() const KV_LEASE_LOOP {  // Stands still during a pause.
+    return paused_since_.value_or(Now()) - time_paused_;
+  }
 #undef KV_LEASE_LOOP
   absl::Duration Now() const { return runtime_.UnslewedUptime(); }
   bool LeadsIn(uint64_t term) const;
@@ -163,8 +166,9 @@ class LeaseManager {
 
   // True while this member is the leader. OnLeases passes changes to the loop only then.
   std::atomic<bool> listening_ = false;
-  std::atomic<bool> paused_ = false;
 
+  std::optional<absl::Duration> paused_since_ ABSL_GUARDED_BY(*loop_);
+  absl::Duration time_paused_ ABSL_GUARDED_BY(*loop_);  // The total before `paused_since_`.
   Lessor lessor_ ABSL_GUARDED_BY(*loop_);
   ExpiryBudget expiry_budget_ ABSL_GUARDED_BY(*loop_);
   UnappliedLeases unapplied_ ABSL_GUARDED_BY(*loop_);

@@ -15,7 +15,7 @@
 // TTL lease, so any leader's deadline for it is safe. A leader that transfers its leadership
 // therefore hands those deadlines to its successor, outside the log.
 //
-// All times are Runtime::UnslewedUptime values. Not thread-safe; owned by LeaseManager.
+// All times come from LeaseManager::LessorTime. Not thread-safe; owned by LeaseManager.
 #pragma once
 
 #include <cstddef>

@@ -982,6 +982,28 @@ TEST_CASE("a lease outlives its leader, and ends on all members at one revision"
   CHECK(nodes.node(first).store().applied_state().revision == 4);
 }
 
+TEST_CASE("a leader that has paused its leases renews them, and counts on from where it stopped") {
+  Nodes nodes({"a", "b", "c"});
+  nodes.StartAll();
+  nodes.AwaitAllServe();
+  for (const int64_t lease : {7, 8}) nodes.Do("a", GrantCommand(lease, 10));
+  nodes.Do("a", PutCommand("k", "1", 7));
+  nodes.runtime().RunFor(absl::Seconds(4));
+  LeaseManager& leases = nodes.Leader()->leases();
+  leases.SetPaused(true);
+  nodes.runtime().RunFor(absl::Minutes(1));
+  for (const char* at : {"a", "b", "c"}) {
+    const LeaseResult renewal = nodes.Renew(at, 8, absl::Seconds(5));
+    REQUIRE(renewal.error == ReplicaError::kNone);
+    CHECK(renewal.seconds.at(0) == 10);
+  }
+  leases.SetPaused(false);
+  nodes.runtime().RunFor(absl::Seconds(5));
+  CHECK(nodes.Get("a", "k") == "1");
+  nodes.runtime().RunFor(absl::Seconds(2));
+  CHECK(nodes.Get("a", "k").empty());
+}
+
 TEST_CASE("a leader that is cut off renews nothing, and the next one does") {
   Nodes nodes({"a", "b", "c"});
   nodes.StartAll();

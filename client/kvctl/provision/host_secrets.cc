@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <map>
 #include <optional>
+#include <set>
 #include <string_view>
 #include <utility>
 
@@ -162,23 +163,39 @@ std::vector<HostSecret> FindJwtKeys(const HostSettings& host, const std::string&
   return secrets;
 }
 
-std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::string& path) {
-  const HostSecret unknown = {
-      .name = fmt::format("auth-users-file ({})", path),
-      .advice = "--dir has no valid copy of this file, so change the passwords of all its users."};
+struct PasswordFile {
+  std::string user;
+  std::string path;
+};
+
+// Returns the password files that the users file at `path` names, or nullopt if the cluster folder
+// has no valid copy of it.
+std::optional<std::vector<PasswordFile>> ReadPasswordFiles(const HostSettings& host,
+                                                           const std::string& path) {
   const std::optional<std::string> text = host.Content(host.FileAt(path));
-  if (!text) return {unknown};
+  if (!text) return std::nullopt;
   const absl::StatusOr<YamlNode> users = LoadYaml(*text);
-  if (!users.ok() || !users->IsMap()) return {unknown};
-  std::vector<HostSecret> secrets;
+  if (!users.ok() || !users->IsMap()) return std::nullopt;
+  std::vector<PasswordFile> files;
   for (const YamlNode& entry : users->items) {
-    if (!entry.IsMap()) return {unknown};
+    if (!entry.IsMap()) return std::nullopt;
     const YamlNode* const field = entry.Find("password-file");
-    const std::string password_path = field == nullptr ? "" : field->text;
+    if (field != nullptr && !field->text.empty()) files.push_back({entry.key, field->text});
+  }
+  return files;
+}
+
+std::vector<HostSecret> FindUserPasswords(const HostSettings& host, const std::string& path) {
+  const std::optional<std::vector<PasswordFile>> files = ReadPasswordFiles(host, path);
+  if (!files) {
+    return {{.name = fmt::format("auth-users-file ({})", path),
+             .advice = "--dir has no valid copy of this file, so change the passwords of all its "
+                       "users."}};
+  }
+  std::vector<HostSecret> secrets;
+  for (const auto& [user, password_path] : *files) {
     const std::string file = host.FileAt(password_path);
-    const bool is_hash = host.Content(file).value_or("").starts_with(kPasswordHashPrefix);
-    if (password_path.empty() || is_hash) continue;
-    const std::string& user = entry.key;
+    if (host.Content(file).value_or("").starts_with(kPasswordHashPrefix)) continue;
     secrets.push_back(
         {.kind = HostSecret::Kind::kPassword,
          .name = fmt::format("the password of {} ({})", PrintableName(user), password_path),
@@ -275,6 +292,30 @@ absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
     }
   }
   return secrets;
+}
+
+absl::StatusOr<std::vector<std::string>> FindOtherFiles(const ClusterFolder& folder,
+                                                        const std::string& host) {
+  const std::string directory = "hosts/" + host;
+  ASSIGN_OR_RETURN(const HostSettings settings, HostSettings::Read(folder, directory));
+  std::set<std::string> known = {"backup.key",    "ca.crl",     "ca.crt",
+                                 "environment",   "kvd.yaml",   "peer.secret",
+                                 "root.password", "server.crt", "server.key"};
+  const auto add = [&known](const std::filesystem::path& path) { known.insert(path.filename()); };
+  for (const auto& [setting, value] : settings.all()) {
+    if (setting.ends_with("-file")) add(value);
+    if (setting == "auth-token") {
+      std::ranges::for_each(JwtOption(value, "priv-key="), add);
+      std::ranges::for_each(JwtOption(value, "pub-key="), add);
+    }
+    if (setting != "auth-users-file") continue;
+    if (const auto files = ReadPasswordFiles(settings, value)) {
+      std::ranges::for_each(*files, add, &PasswordFile::path);
+    }
+  }
+  std::vector<std::string> files = folder.List(directory);
+  std::erase_if(files, [&known](const std::string& file) { return known.contains(file); });
+  return files;
 }
 
 absl::Status WriteReplacements(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,

@@ -36,6 +36,11 @@ struct HostSecret {
 absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
                                                     const std::vector<std::string>& hosts);
 
+// Returns the files in a host's directory that are neither its settings nor its secrets and
+// certificates: kvctl didn't write them, and no setting names them as such.
+absl::StatusOr<std::vector<std::string>> FindOtherFiles(const ClusterFolder& folder,
+                                                        const std::string& host);
+
 // Writes replacement secrets into retiring/last/ in the cluster folder. `others` lists the hosts
 // that stay in the cluster. A secret is replaced only if they all have the same setting and file
 // for it as the retired host; otherwise it is left to the operator.

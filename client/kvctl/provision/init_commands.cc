@@ -531,6 +531,22 @@ absl::Status CheckHoldsNoData(const ClusterFolder& folder) {
   return absl::OkStatus();
 }
 
+// Fails if the last step would delete more than the old settings and secrets of `hosts`.
+absl::Status CheckHoldsOnlySettings(const ClusterFolder& folder,
+                                    const std::vector<std::string>& hosts) {
+  for (const std::string& host : hosts) {
+    if (!folder.Has("hosts/" + host)) continue;  // An earlier run has moved it.
+    ASSIGN_OR_RETURN(std::vector<std::string> files, FindOtherFiles(folder, host));
+    if (files.empty()) continue;
+    for (std::string& file : files) file = PrintableName(file);
+    return FailedPrecondition(
+        "retiring {} deletes {}, which holds more than its settings and secrets; first move out "
+        "or delete {}",
+        host, folder.Path("hosts/" + host), fmt::join(files, ", "));
+  }
+  return absl::OkStatus();
+}
+
 Outcome RetireHosts(const FolderArguments& arguments) {
   ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir));
   ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
@@ -546,6 +562,7 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
   RETURN_IF_ERROR(CheckSettingsEditable(folder));
   RETURN_IF_ERROR(CheckHoldsNoData(folder));
+  RETURN_IF_ERROR(CheckHoldsOnlySettings(folder, hosts));
   // Generate secrets only on the first run, and reuse them if the command is repeated. The file
   // retiring/hosts records which hosts the first run was for.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));

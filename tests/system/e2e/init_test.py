@@ -312,7 +312,7 @@ def test_retire_names_an_old_jwt_key_that_is_still_trusted():
             f"openssl ecparam -genkey -noout -name prime256v1 > {key}.key; openssl pkey -in {key}.key -pubout > {key}.pub"
         )
     setting = "auth-token: jwt,sign-method=ES256,priv-key=new.key,pub-key=new.pub,pub-key=old.pub"
-    run(f"for host in kvd-cluster/hosts/*; do cp old.* new.* $host; echo {setting} >> $host/kvd.yaml; done")
+    run(f"for host in kvd-cluster/hosts/*; do cp old.pub new.* $host; echo {setting} >> $host/kvd.yaml; done")
     assert re.findall("^- (.*?):", run("kvctl retire gone"), re.M) == ["auth-token (old.pub)", "key-file"]
 
 
@@ -355,6 +355,17 @@ def test_retire_changes_nothing_while_a_member_keeps_its_data_in_the_folder(runn
     assert str(data) in run("kvctl retire gone", False)
     assert files() == before
     run(f"mv {data} elsewhere; kvctl retire gone")
+
+
+@pytest.mark.parametrize("name", ["snapshot.db", ".notes", "seed.db"])
+def test_retire_deletes_no_file_that_is_neither_a_setting_nor_a_secret(name):
+    run(f"kvctl init kept gone {IN_PLACE}")
+    add_users_and_jwts("HS256")
+    run(f"cd kvd-cluster/hosts; echo restore-from: seed.db >> gone/kvd.yaml; echo data | tee gone/{name} kept/{name}")
+    before = files()
+    assert run("kvctl retire gone", False).endswith(f"move out or delete {name}\n")
+    assert files() == before
+    run(f"mv kvd-cluster/hosts/gone/{name} .; kvctl retire gone")
 
 
 def test_no_new_secret_goes_to_either_of_two_retired_hosts():

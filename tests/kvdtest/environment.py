@@ -13,6 +13,8 @@ TIMEOUT = float(os.environ.get("KVDTEST_TIMEOUT", 120))
 STRICT = bool(os.environ.get("KVD_HOSTILE_STRICT"))
 # With this variable, `kvctl status`, the console and /readyz report no slow member.
 TOLERATE_SLOW_MEMBERS = {"KVD_SLOW_MEMBER_TOLERANCE": "1h"}
+# This flag restores the default, also where that variable is set, as in a run with a sanitizer.
+REPORT_SLOW_MEMBERS = "--slow-member-tolerance=0s"
 
 
 def clean_environment():

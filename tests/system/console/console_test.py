@@ -11,6 +11,7 @@ import pytest
 from kvdtest import users
 from kvdtest.cluster import Cluster, await_condition, fetch
 from kvdtest.console import NARROW, POD, WIDE, Client
+from kvdtest.environment import REPORT_SLOW_MEMBERS
 from kvdtest.faults import start_with_disk_faults
 from kvdtest.json_client import b64
 from kvdtest.load import write_new_keys
@@ -103,7 +104,7 @@ def console(stack, browser):
 
 
 def test_a_slow_disk_is_a_problem(console, new_cluster):
-    cluster = new_cluster(1, ["--slow-member-tolerance=0s"])
+    cluster = new_cluster(1, [REPORT_SLOW_MEMBERS])
     ((member, disk),) = start_with_disk_faults(cluster).items()
     console.stack.callback(console.page.get, "about:blank")
     disk.begin("very-slow")

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from kvdtest import websocket
 from kvdtest.cluster import Holder, await_condition, fetch
-from kvdtest.environment import TIMEOUT
+from kvdtest.environment import REPORT_SLOW_MEMBERS, TIMEOUT
 from kvdtest.faults import start_with_disk_faults, start_with_values_in_files
 from kvdtest.grpc_client import connect
 from kvdtest.json_client import JsonClient, b64
@@ -21,7 +21,6 @@ STALE = "this member has fallen behind"
 WATCH = {"create_request": {"key": "k"}}
 GUARD = "--shutdown-guard-max-wait=10m"
 READY = "/readyz?verbose"
-STRICT = "--slow-member-tolerance=0s"  # The default. A run with a sanitizer has another one.
 
 
 def is_slow(member):
@@ -36,7 +35,7 @@ def assert_ends_as_stale(stream):
 
 
 def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_cluster, stack):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
     degraded = next(member for member in cluster.members if member is not leader)
@@ -95,7 +94,7 @@ def test_a_member_whose_disk_hangs_ends_the_calls_that_wait_for_changes(new_clus
 
 @pytest.mark.parametrize("trouble", ["one member cannot sync", "no member can apply"])
 def test_a_watch_stays_if_no_other_member_would_serve_it_better(new_cluster, trouble):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
     member = next(member for member in cluster.members if member is not leader)
@@ -116,7 +115,7 @@ def test_a_watch_stays_if_no_other_member_would_serve_it_better(new_cluster, tro
 
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_the_shutdown_guard_does_not_count_on_a_voter_whose_disk_hangs(new_cluster, role):
-    cluster = new_cluster(3, [GUARD, STRICT])
+    cluster = new_cluster(3, [GUARD, REPORT_SLOW_MEMBERS])
     disks = start_with_disk_faults(cluster)
     leader = cluster.leader()
     stopping, follower = (member for member in cluster.members if member is not leader)
@@ -133,7 +132,7 @@ def test_the_shutdown_guard_does_not_count_on_a_voter_whose_disk_hangs(new_clust
 
 
 def test_the_shutdown_guard_does_not_count_on_a_voter_that_cannot_apply(new_cluster):
-    cluster = new_cluster(3, [GUARD, STRICT])
+    cluster = new_cluster(3, [GUARD, REPORT_SLOW_MEMBERS])
     disks = start_with_values_in_files(cluster, 1)
     leader = cluster.leader()
     stopping, degraded = (member for member in cluster.members if member is not leader)

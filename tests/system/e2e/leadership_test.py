@@ -8,14 +8,13 @@ import time
 import pytest
 
 from kvdtest.cluster import await_condition, fetch, with_mounts
+from kvdtest.environment import REPORT_SLOW_MEMBERS
 from kvdtest.faults import start_with_disk_faults, start_with_values_in_files, starved
 from kvdtest.grpc_client import GOAWAY, Connection
 from kvdtest.persistent_client import PersistentWriter
 from kvdtest.programs import alias
 from kvdtest.protos import etcd
 from kvdtest.users import Client
-
-STRICT = "--slow-member-tolerance=0s"  # The default. A run with a sanitizer has another one.
 
 
 def await_leader(cluster, member):
@@ -47,7 +46,7 @@ def test_a_starved_leader_is_replaced(new_cluster):
 
 
 def test_a_cpu_limit_that_is_set_later_is_named(new_cluster, folder):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     limited, *rest = cluster.members
     limited.start(prefix=with_mounts(f"mount --bind {folder} /sys/fs/cgroup"))
     for member in rest:
@@ -76,7 +75,7 @@ def test_a_leader_whose_disk_hangs_hands_over_by_priority(new_cluster):
 
 
 def test_an_idle_member_whose_disk_hangs_gets_no_leadership(new_cluster):
-    cluster = new_cluster(3, ["--leader-priority=m1=2", STRICT])
+    cluster = new_cluster(3, ["--leader-priority=m1=2", REPORT_SLOW_MEMBERS])
     disks = start_with_disk_faults(cluster)
     m1, m2, _ = cluster.members
     await_leader(cluster, m1)
@@ -90,7 +89,7 @@ def test_an_idle_member_whose_disk_hangs_gets_no_leadership(new_cluster):
 
 
 def test_as_etcd_a_slow_member_passes_the_probes_of_kubeadm(new_cluster):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     cluster.program = alias("etcd")
     disks = start_with_disk_faults(cluster)
     slow = cluster.leader()
@@ -112,7 +111,7 @@ def test_as_etcd_a_slow_member_passes_the_probes_of_kubeadm(new_cluster):
 
 
 def test_a_member_with_a_slow_disk_sheds_its_clients_but_still_serves(new_cluster):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     disks = start_with_disk_faults(cluster)
     slow = cluster.leader()
     create = etcd.WatchRequest(create_request={"key": b"watched"})
@@ -180,7 +179,7 @@ def problems_for(client):
 
 @pytest.mark.parametrize("fault", ["slow-reads", "hanging-reads"])
 def test_a_leader_that_lags_with_applying_is_replaced_and_named(new_cluster, fault):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     disks = start_with_values_in_files(cluster, 200)
     sick = cluster.leader()
     client = Client(next(member for member in cluster.members if member is not sick))

@@ -13,6 +13,7 @@ import pytest
 from kvdtest import environment
 from kvdtest.backups import start_and_add_backup
 from kvdtest.cluster import await_condition, fetch
+from kvdtest.environment import REPORT_SLOW_MEMBERS
 from kvdtest.faults import start_with_disk_faults, starved
 from kvdtest.json_client import b64
 from kvdtest.load import Load, write_new_keys
@@ -21,8 +22,6 @@ from kvdtest.metrics import metric
 from kvdtest.ports import free_ports
 from kvdtest.slow_link import SlowLink
 from kvdtest.users import READWRITE, Client
-
-STRICT = "--slow-member-tolerance=0s"  # The default. A run with a sanitizer has another one.
 
 
 def await_status(cluster, *patterns, code=5):
@@ -89,13 +88,13 @@ def test_healthy_members_are_ready_for_ten_seconds_with_and_without_load(cluster
 
 
 def test_a_starved_member_has_a_slow_processor(new_cluster):
-    cluster = new_cluster(3, [STRICT]).start()
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS]).start()
     with starved(cluster.members[1]):
         await_status(cluster, r"slow members: .*m2 \(processor\)")
 
 
 def test_a_distant_member_has_a_slow_link(new_cluster):
-    cluster = new_cluster(3, [STRICT])
+    cluster = new_cluster(3, [REPORT_SLOW_MEMBERS])
     links = []
     for member in cluster.members:
         (member.advertised_peer_port,) = free_ports(1)
@@ -107,7 +106,7 @@ def test_a_distant_member_has_a_slow_link(new_cluster):
 
 
 def test_status_and_bundle_work_while_the_only_disk_hangs(new_cluster):
-    cluster = new_cluster(1, [STRICT])
+    cluster = new_cluster(1, [REPORT_SLOW_MEMBERS])
     (disk,) = start_with_disk_faults(cluster).values()
     disk.begin("hang")
     write_new_keys(cluster)

@@ -24,7 +24,8 @@ kv_module(kvctl COLD
        backup/backup_command.cc backup/backup_history.cc backup/change_feed.cc backup/download.cc
        backup/file_hash_command.cc backup/live_import.cc backup/replay_job.cc backup/restoring.cc
        backup/revert_command.cc backup/snapshot_command.cc
-       provision/cluster_folder.cc provision/host_secrets.cc provision/init_commands.cc provision/settings_text.cc
+       provision/cluster_folder.cc provision/host_secrets.cc provision/init_commands.cc provision/retire_checks.cc
+       provision/settings_text.cc
        app/completion.cc app/etcd_commands.cc app/root.cc app/utility_commands.cc
   DEPS kv_client kv_command_line kv_storage_etcd fmt::fmt nlohmann_json::nlohmann_json Threads::Threads
        kv_password_hash kv_ops_backup kv_value_text PkgConfig::cares PkgConfig::utf8proc resolv yaml-cpp::yaml-cpp

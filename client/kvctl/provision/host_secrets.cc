@@ -275,12 +275,15 @@ absl::StatusOr<NewFiles> NewJwtKeyFiles(const HostSettings& host, const HostSecr
 
 }  // namespace
 
+std::string DirectoryOfRetired(const ClusterFolder& folder, const std::string& host) {
+  return (folder.Has("hosts/" + host) ? "hosts/" : "retiring/host-") + host;
+}
+
 absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
                                                     const std::vector<std::string>& hosts) {
   std::vector<HostSecret> secrets;
   for (const std::string& name : hosts) {
-    const std::string directory =
-        fmt::format("{}{}", folder.Has("hosts/" + name) ? "hosts/" : "retiring/host-", name);
+    const std::string directory = DirectoryOfRetired(folder, name);
     ASSIGN_OR_RETURN(const HostSettings host, HostSettings::Read(folder, directory));
     for (const auto& [setting, value] : host.all()) {
       for (HostSecret& secret : SecretsOfSetting(host, setting, value)) {
@@ -295,15 +298,14 @@ absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
 }
 
 absl::StatusOr<std::vector<std::string>> FindOtherFiles(const ClusterFolder& folder,
-                                                        const std::string& host) {
-  const std::string directory = "hosts/" + host;
+                                                        const std::string& directory) {
   ASSIGN_OR_RETURN(const HostSettings settings, HostSettings::Read(folder, directory));
   std::set<std::string> known = {"backup.key",    "ca.crl",     "ca.crt",
                                  "environment",   "kvd.yaml",   "peer.secret",
                                  "root.password", "server.crt", "server.key"};
   const auto add = [&known](const std::filesystem::path& path) { known.insert(path.filename()); };
   for (const auto& [setting, value] : settings.all()) {
-    if (setting.ends_with("-file")) add(value);
+    if (setting.ends_with("-file") || setting.starts_with("AWS_")) add(value);
     if (setting == "auth-token") {
       std::ranges::for_each(JwtOption(value, "priv-key="), add);
       std::ranges::for_each(JwtOption(value, "pub-key="), add);

@@ -31,15 +31,18 @@ struct HostSecret {
   std::string user = {};       // The user whose password it is, for kPassword.
 };
 
+// Returns the directory of a host that is being retired. The first run moves it into retiring/.
+std::string DirectoryOfRetired(const ClusterFolder& folder, const std::string& host);
+
 // Returns the secrets of `hosts`, except the peer secret, backup key and root password that
 // `kvctl init` wrote, which are always replaced. Fails if it cannot read their settings.
 absl::StatusOr<std::vector<HostSecret>> FindSecrets(const ClusterFolder& folder,
                                                     const std::vector<std::string>& hosts);
 
-// Returns the files in a host's directory that are neither its settings nor its secrets and
+// Returns the files in a host's `directory` that are neither its settings nor its secrets and
 // certificates: kvctl didn't write them, and no setting names them as such.
 absl::StatusOr<std::vector<std::string>> FindOtherFiles(const ClusterFolder& folder,
-                                                        const std::string& host);
+                                                        const std::string& directory);
 
 // Writes replacement secrets into retiring/last/ in the cluster folder. `others` lists the hosts
 // that stay in the cluster. A secret is replaced only if they all have the same setting and file

@@ -9,6 +9,7 @@
 #include "base/file.h"
 #include "base/quoting.h"
 #include "base/secret_key.h"
+#include "base/text_file.h"
 #include "base/url.h"
 #include "base/x509/names.h"
 #include "base/yaml.h"
@@ -19,6 +20,7 @@
 #include "client/kvctl/provision/cluster_folder.h"
 #include "client/kvctl/provision/commands.h"
 #include "client/kvctl/provision/host_secrets.h"
+#include "client/kvctl/provision/retire_checks.h"
 #include "client/kvctl/provision/settings_text.h"
 #include "storage/objects/object_store.h"
 
@@ -362,8 +364,10 @@ Outcome IssueHostCertificate(const HostArguments& arguments) {
 absl::Status MakeNewSecrets(const ClusterFolder& folder, const std::vector<HostSecret>& secrets,
                             const std::vector<std::string>& others) {
   const std::string model = "hosts/" + others.front();
-  ASSIGN_OR_RETURN(const std::string old_peer, ReadWholeFile(folder.Path(model + "/peer.secret")));
-  ASSIGN_OR_RETURN(const std::string old_backup, ReadWholeFile(folder.Path(model + "/backup.key")));
+  ASSIGN_OR_RETURN(const std::string peer_file, ReadWholeFile(folder.Path(model + "/peer.secret")));
+  ASSIGN_OR_RETURN(const std::string key_file, ReadWholeFile(folder.Path(model + "/backup.key")));
+  const std::string old_peer(WithoutByteOrderMark(peer_file));
+  const std::string old_backup(WithoutByteOrderMark(key_file));
   const std::string password = NewSecretKey(), peer = NewSecretKey(), backup = NewSecretKey();
   // The file holds at most two keys, so this fails if an earlier rotation is unfinished.
   if (!ParsePeerSecret(peer + old_peer).ok()) {
@@ -514,39 +518,6 @@ std::string RetireAdvice(const ClusterFolder& folder, const std::vector<std::str
                     path(""));
 }
 
-// Fails if a host's folder has a subdirectory, which `kvctl init` never creates. It may hold data
-// or backups, and the last step would delete a retired host's along with its old secrets.
-absl::Status CheckHoldsNoData(const ClusterFolder& folder) {
-  for (const std::string& host : folder.List("hosts")) {
-    for (const std::string& name : folder.List("hosts/" + host)) {
-      const std::string path = folder.Path(fmt::format("hosts/{}/{}", host, name));
-      if (std::error_code ignored; !std::filesystem::is_directory(path, ignored)) continue;
-      return FailedPrecondition(
-          "{} is a directory that may hold data, but retiring a host moves and rewrites the "
-          "folders in {}; move it out, and if a member runs there, run it from a copy of its "
-          "folder",
-          path, folder.Path("hosts"));
-    }
-  }
-  return absl::OkStatus();
-}
-
-// Fails if the last step would delete more than the old settings and secrets of `hosts`.
-absl::Status CheckHoldsOnlySettings(const ClusterFolder& folder,
-                                    const std::vector<std::string>& hosts) {
-  for (const std::string& host : hosts) {
-    if (!folder.Has("hosts/" + host)) continue;  // An earlier run has moved it.
-    ASSIGN_OR_RETURN(std::vector<std::string> files, FindOtherFiles(folder, host));
-    if (files.empty()) continue;
-    for (std::string& file : files) file = PrintableName(file);
-    return FailedPrecondition(
-        "retiring {} deletes {}, which holds more than its settings and secrets; first move out "
-        "or delete {}",
-        host, folder.Path("hosts/" + host), fmt::join(files, ", "));
-  }
-  return absl::OkStatus();
-}
-
 Outcome RetireHosts(const FolderArguments& arguments) {
   ASSIGN_OR_RETURN(const ClusterFolder folder, FolderFrom(arguments.dir));
   ASSIGN_OR_RETURN(const std::vector<std::string> hosts, ReadHosts(arguments.rest));
@@ -561,8 +532,7 @@ Outcome RetireHosts(const FolderArguments& arguments) {
   if (others.empty()) return FailedPrecondition("no host would remain; add another one first");
   ASSIGN_OR_RETURN(const std::vector<HostSecret> secrets, FindSecrets(folder, hosts));
   RETURN_IF_ERROR(CheckSettingsEditable(folder));
-  RETURN_IF_ERROR(CheckHoldsNoData(folder));
-  RETURN_IF_ERROR(CheckHoldsOnlySettings(folder, hosts));
+  RETURN_IF_ERROR(CheckRetiringLosesNothing(folder, hosts, others.front()));
   // Generate secrets only on the first run, and reuse them if the command is repeated. The file
   // retiring/hosts records which hosts the first run was for.
   const std::string names = fmt::to_string(fmt::join(hosts, " "));

@@ -363,9 +363,36 @@ def test_retire_deletes_no_file_that_is_neither_a_setting_nor_a_secret(name):
     add_users_and_jwts("HS256")
     run(f"cd kvd-cluster/hosts; echo restore-from: seed.db >> gone/kvd.yaml; echo data | tee gone/{name} kept/{name}")
     before = files()
-    assert run("kvctl retire gone", False).endswith(f"move out or delete {name}\n")
+    assert run("kvctl retire gone", False).endswith(f"move out {name}\n")
     assert files() == before
     run(f"mv kvd-cluster/hosts/gone/{name} .; kvctl retire gone")
+
+
+@pytest.mark.parametrize("name", ["retiring/final.db", "retiring/host-gone/final.db", "retiring/host-gone.db"])
+def test_retire_checks_for_other_files_again_when_it_is_repeated(name):
+    run("kvctl init kept gone; cd kvd-cluster/hosts/gone; echo AWS_CA_BUNDLE=/etc/kvd/s3.pem > environment; : > s3.pem")
+    run(f"kvctl retire gone; echo data > {FOLDER / name}")
+    assert run("kvctl retire gone", False).endswith(f"move out {pathlib.Path(name).name}\n")
+
+
+@pytest.mark.parametrize(("first", "host"), [("true", "b"), ("true", "gone"), ("kvctl retire gone", "a")])
+def test_retire_drops_no_backup_key_that_only_one_host_has(first, host):
+    run(f"kvctl init a b gone; {first}; kvctl backup key | tee key >> kvd-cluster/hosts/{host}/backup.key")
+    before = files()
+    kept = re.search(f"hosts/{host}/backup.key has a key .* at the end of (.*)", run("kvctl retire gone", False))[1]
+    assert files() == before
+    run(f"cat key >> {kept}; kvctl retire gone")
+    assert all(pathlib.Path("key").read_text() in (FOLDER / f"hosts/{name}/backup.key").read_text() for name in "ab")
+
+
+def test_retire_takes_key_files_as_windows_saves_them():
+    run("kvctl init a gone")
+    for name in "peer.secret", "backup.key":
+        file = FOLDER / "hosts/a" / name
+        file.write_text(file.read_text(), encoding="utf-8-sig", newline="\r\n")
+    run("kvctl retire gone")
+    for file in FOLDER.glob("retiring/*st/*"):
+        assert file.read_bytes().isascii(), file
 
 
 def test_no_new_secret_goes_to_either_of_two_retired_hosts():

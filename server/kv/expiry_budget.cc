@@ -14,14 +14,15 @@ namespace {
 
 // Expiry can't use up this much space before the members' disk reports show it.
 constexpr uint64_t kPlentyOfSpace = uint64_t{2} << 30;
-// The time within which a member applies a write, measures its disk, and reports the result.
+// After the leader has applied a write, the other members apply it, measure their disks and report
+// the result within this time.
 constexpr absl::Duration kDiskReportDelay = absl::Seconds(4);
 // The free space that expiry leaves for the Raft log and for compactions.
 constexpr uint64_t kExpiryReserve = uint64_t{12} << 20;
 // Up to kSmallExpiry bytes per kDiskReportDelay may go further, so that locks are still released.
 constexpr uint64_t kSmallExpiry = uint64_t{64} << 10;
 constexpr uint64_t kSmallExpiryReserve = uint64_t{4} << 20;
-// Bounds how long one call of Defer holds up lease renewals.
+// Bounds how long one call of Reserve holds up lease renewals.
 constexpr size_t kExpiryKeysReadMax = 32'768;
 
 uint64_t Excess(uint64_t bytes, uint64_t over) { return bytes - std::min(bytes, over); }
@@ -72,21 +73,21 @@ std::optional<uint64_t> ExpiryBudget::Allowance(const Mvcc& store, const Replica
   if (free >= std::min(kPlentyOfSpace, 2 * store.data_bytes() + kExpiryReserve)) {
     return std::nullopt;
   }
-  uint64_t unreported = 0;
+  uint64_t unreported = in_flight_bytes_;
   for (const auto& [time, bytes] : recent_) unreported += bytes;
   const uint64_t small = std::min(kSmallExpiry, Excess(free, kSmallExpiryReserve));
   return Excess(std::max(Excess(free, kExpiryReserve), small), unreported);
 }
 
-std::vector<Lease> ExpiryBudget::Defer(std::vector<Lease>& expired, const Mvcc& store,
-                                       const ReplicaStatus& status, absl::Duration now) {
+ExpiryBudget::Grant ExpiryBudget::Reserve(std::vector<Lease> expired, const Mvcc& store,
+                                          const ReplicaStatus& status, absl::Duration now) {
   const std::optional<uint64_t> allowance = Allowance(store, status, now);
-  if (!allowance) return {};
+  if (!allowance) return {.admitted = std::move(expired), .deferred = {}};
   const View view = store.Latest();
-  std::vector<Lease> deferred;
+  Grant grant;
   uint64_t left = *allowance;
   size_t keys_read = 0;
-  for (Lease& lease : std::exchange(expired, {})) {
+  for (Lease& lease : expired) {
     uint64_t bytes = 0;  // An open TTL lease is only closed, which deletes nothing.
     if (!IsOpenTtlLease(lease)) {
       const bool may_read = keys_read < kExpiryKeysReadMax;
@@ -94,16 +95,22 @@ std::vector<Lease> ExpiryBudget::Defer(std::vector<Lease>& expired, const Mvcc& 
     }
     const bool fits = bytes <= left;
     if (fits) left -= bytes;
-    (fits ? expired : deferred).push_back(std::move(lease));
+    (fits ? grant.admitted : grant.deferred).push_back(std::move(lease));
   }
-  if (left < *allowance) recent_.emplace_back(now, *allowance - left);
-  if (expired.empty() && log_limit_.Allow(now)) {
+  grant.bytes = *allowance - left;
+  in_flight_bytes_ += grant.bytes;
+  if (grant.admitted.empty() && log_limit_.Allow(now)) {
     spdlog::warn(
         "low disk space: delaying the deletion of expired keys, because deleting a key first "
         "copies it into the history; free some disk space on a quorum of the voters, or compact "
         "the history");
   }
-  return deferred;
+  return grant;
+}
+
+void ExpiryBudget::Release(uint64_t bytes, absl::Duration now) {
+  in_flight_bytes_ -= bytes;
+  if (bytes > 0) recent_.emplace_back(now, bytes);
 }
 
 }  // namespace kv

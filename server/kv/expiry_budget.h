@@ -24,16 +24,25 @@ struct ReplicaStatus;
 
 class ExpiryBudget {
  public:
-  // Keeps the leases in `expired` that one command may delete now, and returns the others. Reads
-  // their keys from `store` only if space is low.
-  std::vector<Lease> Defer(std::vector<Lease>& expired, const Mvcc& store,
-                           const ReplicaStatus& status, absl::Duration now);
+  struct Grant {
+    std::vector<Lease> admitted;  // One command may delete these leases now.
+    std::vector<Lease> deferred;
+    uint64_t bytes = 0;  // The space that is reserved for that command.
+  };
+
+  // Decides which of the `expired` leases fit. Reads their keys from `store` only if space is low.
+  Grant Reserve(std::vector<Lease> expired, const Mvcc& store, const ReplicaStatus& status,
+                absl::Duration now);
+  // Call this when the command of a grant has been applied or has failed. Its `bytes` stay reserved
+  // until the members have had time to report their disks.
+  void Release(uint64_t bytes, absl::Duration now);
 
  private:
   // Returns how many bytes expiry may write now, or nullopt if there is plenty of space.
   std::optional<uint64_t> Allowance(const Mvcc& store, const ReplicaStatus& status,
                                     absl::Duration now);
 
+  uint64_t in_flight_bytes_ = 0;  // Reserved and not yet released.
   // When and how much recent commands have written. The members' disk reports may not show it yet.
   std::deque<std::pair<absl::Duration, uint64_t>> recent_;
   LogLimit log_limit_{.interval = absl::Minutes(1)};

@@ -321,15 +321,18 @@ void LeaseManager::Expire() {
   while (established_ && expiries_in_flight_ < kExpiriesInFlight) {
     std::vector<Lease> leases = lessor_.TakeExpired(LessorTime(), kLeasesPerExpiry);
     if (leases.empty()) return;
-    ExpireLater(expiry_budget_.Defer(leases, *store_.mvcc(), replica_.Status(), Now()));
-    if (leases.empty()) return;
+    ExpiryBudget::Grant grant =
+        expiry_budget_.Reserve(std::move(leases), *store_.mvcc(), replica_.Status(), Now());
+    ExpireLater(std::exchange(grant.deferred, {}));
+    if (grant.admitted.empty()) return;
     ++expiries_in_flight_;
-    std::string command = ExpiryCommand(term_, leases);
+    std::string command = ExpiryCommand(term_, grant.admitted);
     replica_.Propose(std::move(command), kProposeTimeout,
                      OnLoop(handle_, [this, term = term_,
-                                      leases = std::move(leases)](const ProposalResult& result) {
+                                      grant = std::move(grant)](const ProposalResult& result) {
                        loop_->AssertCurrent();
-                       OnExpired(term, leases, result);
+                       expiry_budget_.Release(grant.bytes, Now());
+                       OnExpired(term, grant.admitted, result);
                      }));
   }
 }

@@ -1,11 +1,13 @@
 #include "storage/db/open_database.h"
 
 #include <rocksdb/listener.h>
+#include <rocksdb/system_clock.h>
 
 #include <algorithm>
 
 #include "absl/strings/match.h"
 #include "base/status.h"
+#include "storage/db/purge.h"
 #include "storage/disk/disk_error.h"
 #include "storage/disk/files.h"
 #include "storage/disk/pinned_directory.h"
@@ -15,6 +17,9 @@ namespace {
 
 // The free space that compactions leave for the Raft log, on top of what the next flush needs.
 constexpr uint64_t kCompactionReserveBytes = uint64_t{6} << 20;
+// How often and for how long a writer checks whether a compaction has given its space back.
+constexpr int kRoomCheckMicros = 10'000;
+constexpr int kRoomChecksMax = 1000;
 
 // Describes an SST or blob file. `checksum` is RocksDB's file checksum, a big-endian CRC-32C.
 LiveFile DataFile(const std::string& path, uint64_t bytes, const std::string& checksum) {
@@ -100,6 +105,27 @@ uint64_t OpenDatabase::BytesForCompactions() {
   const uint64_t free = FreeBytes();
   const MutexLock lock(mutex);  // Compactions also run while `db` is being opened and closed.
   return free - std::min(free, kCompactionReserveBytes + (running ? UnflushedBytes() : 0));
+}
+
+bool OpenDatabase::HasTemporaryTables() {
+  std::vector<rocksdb::Env::FileAttributes> files;
+  if (!env.GetChildrenFileAttributes(path, &files).ok()) return false;
+  uint64_t bytes = 0;
+  for (const auto& file : files) bytes += file.name.ends_with(".sst") ? file.size_bytes : 0;
+  uint64_t live_bytes = 0;
+  db->GetAggregatedIntProperty(rocksdb::DB::Properties::kLiveSstFilesSize, &live_bytes);
+  return bytes > live_bytes;
+}
+
+void OpenDatabase::AwaitRoomToFlush(uint64_t written_bytes) {
+  unchecked_bytes += written_bytes;
+  if (unchecked_bytes < kCompactionReserveBytes / 2) return;
+  unchecked_bytes = 0;
+  for (int checks = 0; checks < kRoomChecksMax; ++checks) {
+    if (BytesForCompactions() > 0 || !HasTemporaryTables()) return;
+    env.GetSystemClock()->SleepForMicroseconds(kRoomCheckMicros);
+    DeleteObsoleteFiles(*db).PermitUncheckedError();
+  }
 }
 
 void OpenDatabase::StopCompactions(size_t family) {

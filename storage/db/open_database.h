@@ -57,6 +57,7 @@ struct OpenDatabase {
   std::atomic<uint64_t> seeks = 0;  // Cursor seeks in the default family, for CompactForReads.
   // How many of the cursors' steps there had to seek, because a key had too many old versions.
   std::atomic<uint64_t> reseeks = 0;
+  uint64_t unchecked_bytes = 0;  // Written since AwaitRoomToFlush last measured the free space.
 
   static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 
@@ -91,6 +92,12 @@ struct OpenDatabase {
   uint64_t FreeBytes() { return FreeDiskBytes(&env, path); }
   uint64_t UnflushedBytes() const;
   uint64_t BytesForCompactions();
+  // Whether there are SST files that are still being written or are about to be deleted.
+  bool HasTemporaryTables();
+  // A compaction leaves room only for the writes that it has seen, and a later one may need its
+  // space. It gives that back when it aborts, or when readers release its input files. The writer
+  // of the state calls this after each write to wait for that, since the next may start a flush.
+  void AwaitRoomToFlush(uint64_t written_bytes);
 
   // Disables auto compactions, because RocksDB would otherwise retry a failed one every second and
   // stall writes. This runs on another thread to avoid a deadlock: SetOptions waits for the writer,

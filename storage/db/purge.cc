@@ -133,9 +133,7 @@ class RocksPurge final : public PurgePass {
   // once their last reader has finished.
   Result ListFiles() {
     if (config_.write_ahead_log) {
-      // Re-enabling deletions makes RocksDB rescan its directory and find unused WAL files.
-      RETURN_IF_ERROR(config_.convert(db_.DisableFileDeletions()));
-      RETURN_IF_ERROR(config_.convert(db_.EnableFileDeletions()));
+      RETURN_IF_ERROR(config_.convert(DeleteObsoleteFiles(db_)));  // Finds unused WAL files.
     }
     ASSIGN_OR_RETURN(files_, ReplacedFiles());
     return Enter(&RocksPurge::AwaitDeletions);
@@ -214,6 +212,16 @@ class RocksPurge final : public PurgePass {
 rocksdb::Status SetBlobGcCutoff(rocksdb::DB& db, double share) {
   return db.SetOptions({{"enable_blob_garbage_collection", fmt::to_string(share > 0)},
                         {"blob_garbage_collection_age_cutoff", fmt::to_string(share)}});
+}
+
+rocksdb::Status DeleteObsoleteFiles(rocksdb::DB& db) {
+  // Re-enabling deletions makes RocksDB rescan its directory.
+  if (rocksdb::Status status = db.DisableFileDeletions(); !status.ok()) return status;
+#if ROCKSDB_MAJOR < 9
+  return db.EnableFileDeletions(/*force=*/false);  // A checkpoint may have disabled them too.
+#else
+  return db.EnableFileDeletions();
+#endif
 }
 
 std::unique_ptr<PurgePass> NewRocksPurge(RocksPurgeOptions config) {

@@ -24,6 +24,9 @@ struct RocksPurgeOptions {
 
 // Makes compactions move the live values out of this share of the blob files, oldest first.
 rocksdb::Status SetBlobGcCutoff(rocksdb::DB& db, double share);
+// Deletes the files that are no longer in use. On its own, RocksDB waits until the end of the next
+// flush or compaction to delete a file whose last reader was a Get.
+rocksdb::Status DeleteObsoleteFiles(rocksdb::DB& db);
 
 std::unique_ptr<PurgePass> NewRocksPurge(RocksPurgeOptions config);
 

@@ -124,6 +124,7 @@ class RocksDatabase : public Database {
     const rocksdb::Status written = open_->db->Write(options, &batch_);
     if (bytes > kReusedBatchBytesMax) batch_ = rocksdb::WriteBatch();
     RETURN_IF_ERROR(open_->ConvertStatus(written, "write to"));
+    if (!write_ahead_log_) open_->AwaitRoomToFlush(bytes);
     // Not earlier, because the caller must first have accepted what recovery found in those files.
     const bool flushes = sync == Sync::kYes && std::exchange(has_many_wal_files_, false) &&
                          HasRoomToFlush(2 * open_->configured.memtable_bytes);
@@ -192,6 +193,7 @@ class RocksDatabase : public Database {
   }
 
   absl::Status RetryCompactions() override {
+    RETURN_IF_ERROR(DeleteCompactedFiles());
     if (!open_->compaction_lacked_space || open_->compaction_failed) {
       paused_calls_ = 0;
       if (Property(rocksdb::DB::Properties::kCompactionPending) == 0 && CanCompact()) {
@@ -312,6 +314,21 @@ class RocksDatabase : public Database {
     return flushes ? ReleaseBuffers() : absl::OkStatus();
   }
 
+  // Deletes the input files that a compaction has left behind. Lists the directory only if the live
+  // files have changed since it was last found clean.
+  absl::Status DeleteCompactedFiles() {
+    const uint64_t live_bytes = Property(rocksdb::DB::Properties::kLiveSstFilesSize);
+    if (live_bytes == live_bytes_when_clean_ || !CanCompact() ||
+        Property(rocksdb::DB::Properties::kNumImmutableMemTable) > 0) {
+      return absl::OkStatus();
+    }
+    if (open_->HasTemporaryTables()) {
+      return open_->ConvertStatus(DeleteObsoleteFiles(*open_->db), "compact");
+    }
+    live_bytes_when_clean_ = live_bytes;
+    return absl::OkStatus();
+  }
+
   bool CanCompact() const {
     return !open_->compaction_failed &&
            Property(rocksdb::DB::Properties::kNumRunningCompactions) == 0;
@@ -382,6 +399,7 @@ class RocksDatabase : public Database {
   const bool write_ahead_log_ = open_->configured.write_ahead_log;
   rocksdb::WriteBatch batch_;  // The single writer reuses this batch to keep its memory.
   bool had_huge_key_ = false;
+  uint64_t live_bytes_when_clean_ = 0;  // See DeleteCompactedFiles.
   const std::shared_ptr<const void> purge_token_ = std::make_shared<bool>();
   bool has_many_wal_files_ =
       std::ranges::count_if(open_->ledger->Files(), [](const LiveFile& file) {

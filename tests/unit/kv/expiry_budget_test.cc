@@ -37,7 +37,8 @@ TEST_CASE("expiry: space stays reserved, however long its command takes to apply
   batch.SetLease(lease);
   for (int i = 0; i < 1000; ++i) batch.Put(fmt::format("{}", i), std::string(1000, 'v'), lease.id);
   batch.Finish();
-  REQUIRE(store->Commit(std::move(batch), {.index = 2, .term = 1}, 0).ok());
+  const absl::Status committed = store->Commit(std::move(batch), {.index = 2, .term = 1}, 0);
+  REQUIRE(committed.ok());
 
   // Beyond the reserve of 12 MiB, there is room to delete these keys once but not twice.
   const ReplicaStatus status = StatusWithFreeSpace((uint64_t{12} << 20) + 1'500'000);

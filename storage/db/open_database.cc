@@ -122,10 +122,15 @@ void OpenDatabase::AwaitRoomToFlush(uint64_t written_bytes) {
   if (unchecked_bytes < kCompactionReserveBytes / 2) return;
   unchecked_bytes = 0;
   for (int checks = 0; checks < kRoomChecksMax; ++checks) {
-    if (BytesForCompactions() > 0 || !HasTemporaryTables()) return;
+    if (BytesForCompactions() > 0 || !HasTemporaryTables()) {
+      gave_up_on_room = false;
+      return;
+    }
+    if (gave_up_on_room) return;
     env.GetSystemClock()->SleepForMicroseconds(kRoomCheckMicros);
     DeleteObsoleteFiles(*db).PermitUncheckedError();
   }
+  gave_up_on_room = true;
 }
 
 void OpenDatabase::StopCompactions(size_t family) {

@@ -58,6 +58,7 @@ struct OpenDatabase {
   // How many of the cursors' steps there had to seek, because a key had too many old versions.
   std::atomic<uint64_t> reseeks = 0;
   uint64_t unchecked_bytes = 0;  // Written since AwaitRoomToFlush last measured the free space.
+  bool gave_up_on_room = false;  // AwaitRoomToFlush has timed out during the current shortage.
 
   static inline std::atomic<int> count = 0;  // The number of open databases in this process.
 

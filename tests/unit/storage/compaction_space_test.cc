@@ -156,6 +156,14 @@ TEST_CASE("compaction space: a large write waits for the readers of the input fi
   SECTION("but not forever") {
     store.WriteRows("l");
     CHECK(sleeps == 1000);
+    store.WriteRows("m");
+    CHECK(sleeps == 1000);  // The same files don't stall every later write too.
+
+    store.files->capacity += 30 * kMebibyte;
+    store.WriteRows("n");
+    store.files->capacity -= 30 * kMebibyte;
+    store.WriteRows("o");
+    CHECK(sleeps == 2000);  // This is a new shortage.
   }
   SECTION("unless there is room anyway") {
     store.files->capacity += 20 * kMebibyte;

@@ -35,7 +35,7 @@ set_source_files_properties(cli/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION 
 
 add_executable(kvctl main.cc lazy_curl.cc)
 kv_fast_build(kvctl ON)
-if(NOT KVD_SIMULATION AND NOT KVD_SANITIZE)
+if(NOT KVD_SANITIZE)
   include(static_grpc.cmake)
   kv_link_grpc_statically(kvctl kv_kvctl)
 endif()

@@ -38,18 +38,19 @@ endfunction()
 
 # Adds a program of Catch2 cases. Each of its files X_test.cc is a test for ctest, named FOLDER_X_test.
 # Each program compiles the same headers again, so prefer to add a file to an existing one.
+# OBJECTS are linked first, so that the program gets their optimized copies of inline functions.
 #
 # The sanitizers run only the label `unit`, and no program that calls the gRPC library, because that
 # is not instrumented.
 function(kv_test NAME)
-  cmake_parse_arguments(ARG "LONG" "LABEL" "SRCS;DEPS" ${ARGN})
+  cmake_parse_arguments(ARG "LONG" "LABEL" "SRCS;OBJECTS;DEPS" ${ARGN})
   if(KVD_SANITIZE AND NOT ARG_LABEL STREQUAL unit OR
      KVD_SANITIZE AND ARG_DEPS MATCHES "kv_(client|kvctl|proto_grpc|contract_rows)(;|$)" OR
      KVD_SANITIZE STREQUAL thread AND kv_lone_member IN_LIST ARG_DEPS)
     return()
   endif()
-  add_executable(${NAME} ${ARG_SRCS})
-  kv_test_settings(${NAME} ${ARG_LONG} ${ARG_DEPS} Catch2::Catch2WithMain)
+  add_executable(${NAME} ${ARG_OBJECTS} ${ARG_SRCS})
+  kv_test_settings(${NAME} ${ARG_LONG} ${ARG_DEPS} Catch2::Catch2WithMain kv_allocator)
 
   cmake_path(GET CMAKE_CURRENT_SOURCE_DIR FILENAME folder)
   list(FILTER ARG_SRCS INCLUDE REGEX "_test\\.cc$")

@@ -29,4 +29,5 @@ kv_test(checker_test LABEL unit SRCS checker_test.cc DEPS kv_sim)
 kv_test(sim_test LABEL sim
   SRCS copied_disk_test.cc declared_users_test.cc failover_test.cc locks_test.cc pods_test.cc
        repair_test.cc restore_test.cc quota_use_test.cc scenario_test.cc slots_test.cc state_check_test.cc users_test.cc
+  OBJECTS $<TARGET_OBJECTS:kv_sim> ${request_objects}
   DEPS kv_sim)

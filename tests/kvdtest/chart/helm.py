@@ -1,6 +1,7 @@
 """Renders the Helm chart."""
 
 import json
+import os
 import subprocess
 
 import yaml
@@ -19,7 +20,8 @@ def template(values=None, files=(), chart=CHART, name="kvd", namespace="default"
     # A helm that was built without version flags assumes an old version of Kubernetes.
     command = ["helm", "template", name, chart, "--namespace", namespace, "--kube-version", "1.34.0", *extra]
     command += [f"--values={file}" for file in (*files, "-")]
-    result = subprocess.run(command, input=json.dumps(values or {}), capture_output=True, text=True)
+    environment = os.environ | {"GOGC": "off"}  # Collecting garbage would take a third of this short run.
+    result = subprocess.run(command, input=json.dumps(values or {}), env=environment, capture_output=True, text=True)
     if result.returncode != 0:
         raise Refused(result.stderr)
     return result.stdout
@@ -27,7 +29,7 @@ def template(values=None, files=(), chart=CHART, name="kvd", namespace="default"
 
 def render(*arguments, **options):
     """The rendered objects by (kind, name)."""
-    rendered = yaml.safe_load_all(template(*arguments, **options))
+    rendered = yaml.load_all(template(*arguments, **options), yaml.CSafeLoader)
     return {(o["kind"], o["metadata"]["name"]): o for o in rendered if o}
 
 

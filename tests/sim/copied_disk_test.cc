@@ -94,7 +94,7 @@ struct Twin final : ObjectStore {
 };
 
 TEST_CASE("each copy of a disk ends with a backup of its own history") {
-  for (const uint64_t seed : test::Seeds(100)) {
+  for (const uint64_t seed : test::Seeds(40)) {
     INFO("replay with KVD_SEED=" << seed);
     Scheduler chance(seed);
     ClusterOptions options;

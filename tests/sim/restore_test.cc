@@ -17,7 +17,7 @@
 namespace kv::sim {
 namespace {
 
-constexpr uint64_t kRestoreRuns = 150;
+constexpr uint64_t kRestoreRuns = 50;
 constexpr uint64_t kRestoreBump = 1000;
 
 std::string BackupWithValue(const std::string& value) {

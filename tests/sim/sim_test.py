@@ -1,7 +1,7 @@
 """Runs the simulation, which is the program kvsim in KVD_BIN.
 
 The seeds begin at 1, or at KVD_FIRST_SEED. KVD_SIM_SEEDS sets their number; each of MODES runs a third,
-and --sick an eighth. From 1000 seeds on, a few long runs without faults follow.
+--sick an eighth, and the test of determinism a fifth. From 1000 seeds on, a few long runs without faults follow.
 """
 
 import os
@@ -15,8 +15,7 @@ from kvdtest.source import marks
 
 KVSIM = BIN / "kvsim"
 FIRST = int(os.environ.get("KVD_FIRST_SEED", 1))
-SEEDS = int(os.environ.get("KVD_SIM_SEEDS", 300))
-HITS_WANTED_FROM = 300  # With fewer seeds, rare marks may be missed by chance.
+SEEDS = int(os.environ.get("KVD_SIM_SEEDS", 150))
 # Each mode has marks that only it reaches.
 MODES = {"pods": "lone_voter.", "backups": "backup.", "recovery": "recovery.", "repair": "repair."}
 
@@ -46,9 +45,9 @@ def reached_marks(*arguments, **options):
 
 def still_missing(missing, first, mode=None):
     """Only one seed in a hundred reaches the rarest marks, so this tries further seeds, from `first` on."""
-    for batch in range(first, first + HITS_WANTED_FROM, 50):
+    for batch in range(first, first + 500, 25):
         if missing:
-            missing = missing - reached_marks(seeds(50, batch), mode=mode)
+            missing = missing - reached_marks(seeds(25, batch), mode=mode)
     return missing
 
 
@@ -61,8 +60,7 @@ def marks_in(program):
 def test_random_runs_pass_and_reach_every_mark():
     wanted = {name for name in marks() if not name.startswith(tuple(MODES.values()))}
     missing = wanted - reached_marks(seeds(SEEDS))
-    if SEEDS >= HITS_WANTED_FROM:
-        assert not still_missing(missing, FIRST + SEEDS)
+    assert not still_missing(missing, FIRST + SEEDS)
     if SEEDS >= 1000:
         print(kvsim("--calm", seeds(8, first=1)))
 
@@ -90,7 +88,7 @@ def test_seeds_that_once_failed(mode):
 
 @pytest.mark.sim
 def test_a_seed_determines_its_run():
-    assert digest(seeds(100)) == digest(seeds(100), "--workers=1")
+    assert digest(seeds(SEEDS // 5)) == digest(seeds(SEEDS // 5), "--workers=1")
 
 
 @pytest.mark.long

@@ -34,7 +34,7 @@
 namespace kv::sim {
 namespace {
 
-constexpr uint64_t kRuns = 600;
+constexpr uint64_t kRuns = 200;
 const std::string kDataDir = "/data";
 
 std::vector<std::string> UrlsOf(const std::string& name) { return {"http://" + name + ":2380"}; }

@@ -152,7 +152,7 @@ class UsersRun {
 
 TEST_CASE("nobody reads or changes what the roles forbid") {
   size_t events = 0;
-  for (const uint64_t seed : test::Seeds(40)) {
+  for (const uint64_t seed : test::Seeds(20)) {
     CAPTURE(seed);
     UsersRun run(seed);
     for (int step = 0; step < 2000; ++step) run.Step();

@@ -1,8 +1,8 @@
 // The seeds of randomized tests.
 //
-// They are fixed, so that the same code always gives the same result. KVD_FIRST_SEED=N begins with
-// another seed; `./dev test seeds` chooses it at random. KVD_SEED=N replays the one seed that a
-// failed test has printed.
+// They are fixed, so that the same code always gives the same result. KVD_FIRST_SEED=N searches for
+// new bugs: it begins with another seed and takes four times as many. `./dev test seeds` chooses N
+// at random. KVD_SEED=N replays the one seed that a failed test has printed.
 #pragma once
 
 #include <cstdint>
@@ -21,8 +21,9 @@ inline uint64_t Seed() {
   return text == nullptr ? 1 : std::strtoull(text, nullptr, 10);
 }
 
-// The seeds of a test that runs `count` times.
+// The seeds of a test that runs `count` times in CI.
 inline std::vector<uint64_t> Seeds(uint64_t count) {
+  if (std::getenv("KVD_FIRST_SEED") != nullptr) count *= 4;
   std::vector<uint64_t> seeds(Replays() ? 1 : count);
   std::iota(seeds.begin(), seeds.end(), Seed());
   return seeds;

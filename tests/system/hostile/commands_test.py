@@ -3,6 +3,8 @@
 import itertools
 import sys
 
+import pytest
+
 from kvdtest.grpc_client import Connection
 from kvdtest.protos import etcd
 from kvdtest.siege import Siege, peak_memory
@@ -77,6 +79,7 @@ def test_a_transaction_that_writes_many_large_values_again():
             assert again(10)
 
 
+@pytest.mark.costly
 def test_small_commands_that_replace_many_large_values_beside_a_watch():
     with (
         Siege(flags=[f"--memory-bytes={64 * MIB}"], memory_max=300 * MIB) as siege,

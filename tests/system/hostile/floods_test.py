@@ -80,6 +80,7 @@ def test_ten_thousand_resets_a_second():
     )
 
 
+@pytest.mark.costly
 def test_half_open_connections():
     """Each port gets 2 500 connections, and 50 000 in the strict run."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

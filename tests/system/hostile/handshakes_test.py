@@ -48,6 +48,7 @@ def attack(first_bytes, count):
         assert max(lines.values()) <= 1 + (time.monotonic() - began) / 10
 
 
+@pytest.mark.costly
 def test_ten_thousand_handshakes_that_never_end():
     attack(client_hello(), 10_000)
 

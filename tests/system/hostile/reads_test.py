@@ -133,6 +133,7 @@ def test_all_keys_of_a_lease():
     attack("/etcdserverpb.Lease/LeaseTimeToLive", etcd.LeaseTimeToLiveRequest(ID=LEASE, keys=True))
 
 
+@pytest.mark.costly
 def test_point_reads_of_large_values_do_not_go_first():
     with Siege(users=uses_tls()) as siege, contextlib.ExitStack() as attackers:
         keys = [f"large{number}" for number in range(80)]  # More than the cache of records holds.

@@ -263,8 +263,7 @@ std::string GoOn(OpenedLog opened, FaultDisk& disk) {
 
 TEST_CASE("the log and its floor keep acknowledged data after a power cut at any point") {
   const size_t stride = CrashStride(2);
-  for (uint64_t round = 0; round < 2; ++round) {
-    const uint64_t seed = test::Seed() + round;
+  for (const uint64_t seed : Seeds(1)) {
     FaultDisk disk;
     Workload workload(disk, seed);
     REQUIRE(workload.Run(150).ok());

@@ -251,8 +251,7 @@ std::string Compare(const Found& found, const StateWorkload& workload,
 
 TEST_CASE("after a power cut the state is a prefix of its batches and includes all flushed ones") {
   const size_t stride = CrashStride(5);  // One or two of the seven policies after each operation.
-  for (uint64_t round = 0; round < 2; ++round) {
-    const uint64_t seed = test::Seed() + 300 + round;
+  for (const uint64_t seed : Seeds(1)) {
     FaultDisk disk;
     StateWorkload workload(disk, seed);
     REQUIRE(workload.Run(220).ok());

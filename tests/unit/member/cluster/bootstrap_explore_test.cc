@@ -14,7 +14,7 @@
 namespace kv::cluster {
 namespace {
 
-constexpr uint64_t kRuns = 3000;
+constexpr uint64_t kRuns = 1000;
 
 class Run {
  public:

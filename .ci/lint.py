@@ -1,6 +1,7 @@
 """Runs the linters on the git checkout in the current directory. `./dev lint` installs them and calls this script.
 
-It checks every file that git tracks or would add, so the result doesn't depend on branches or on the history.
+It checks every file that git tracks or would add. clang-tidy skips the code that has already passed at the commit in
+BASELINE, so the result doesn't depend on branches or on the number of commits since then.
 """
 
 import argparse
@@ -17,6 +18,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 EXEMPT = Path(".ci/lint-exempt.txt")
+BASELINE = Path(".ci/tidy-baseline.txt")
+# Along with the .proto files, these can change what clang-tidy finds in any translation unit.
+TIDY_SETTINGS = {Path(".clang-tidy"), Path("CMakeLists.txt"), Path("CMakePresets.json")}
 BUILD = Path("build/lint-all")
 INCLUDE_FOLDERS = (Path(), Path("client/cpp/include"))
 TOOLS = Path(__file__).resolve().parent.parent / "build/tools/bin"
@@ -35,6 +39,10 @@ def run(*command: str | Path, cwd: Path = Path()) -> Reports:
     done = subprocess.run(command, cwd=cwd, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if done.returncode != 0:
         yield done.stdout or f"{command[0]} failed with status {done.returncode}"
+
+
+def read_list(path: Path) -> list[str]:
+    return [line for line in path.read_text().splitlines() if line and not line.startswith("#")]
 
 
 def checkout_files() -> list[Path]:
@@ -131,6 +139,17 @@ def tidy_units(files: Iterable[Path], everything: bool) -> list[Path]:
     return sorted(chosen, key=lambda unit: -len(contents[unit]))
 
 
+def changed_since_baseline(units: list[Path]) -> list[Path]:
+    """The units whose findings may differ from the baseline's. That is all of them if the clone lacks its commit."""
+    commit = "".join(read_list(BASELINE))
+    diff = subprocess.run(["git", "diff", "-z", "--name-only", "--no-renames", commit, "--"], capture_output=True)
+    untracked = subprocess.check_output(["git", "ls-files", "-z", "--others", "--exclude-standard"])
+    changed = set(map(Path, (diff.stdout + untracked).decode().split("\0")))
+    if diff.returncode != 0 or changed & TIDY_SETTINGS or any(path.suffix == ".proto" for path in changed):
+        return units
+    return [unit for unit in units if unit.suffix == ".c" or changed & files_in(unit)]
+
+
 def clang_tidy(units: Sequence[Path]) -> Reports:
     # Version 22 is about three times as fast, because its checks skip system headers.
     program = "clang-tidy-22" if shutil.which("clang-tidy-22") else "clang-tidy-19"
@@ -151,7 +170,7 @@ def clang_tidy(units: Sequence[Path]) -> Reports:
 
 
 def lint(named: Sequence[Path], quick: bool) -> Reports:
-    exempt = {Path(line) for line in EXEMPT.read_text().splitlines() if line and not line.startswith("#")}
+    exempt = set(map(Path, read_list(EXEMPT)))
     # A leftover line would exempt the next file of that name.
     yield from (f"{EXEMPT}: {path} no longer exists; update its line" for path in sorted(exempt) if not path.exists())
 
@@ -171,7 +190,8 @@ def lint(named: Sequence[Path], quick: bool) -> Reports:
     yield from mypy([path for path in new("python") if not is_python_test(path)], exempt)
     yield from go(new("go"), exempt)
     if not quick and (sources := files["c++"] + new("c")):
-        yield from clang_tidy(tidy_units(sources, everything=not named))
+        units = tidy_units(sources, everything=not named)
+        yield from clang_tidy(units if named else changed_since_baseline(units))
 
 
 def main() -> int:

@@ -12,6 +12,7 @@ from kvdtest.environment import ROOT
 pytestmark = pytest.mark.needs("git", "clang-format-19", "ruff", "mypy", "shellcheck")
 needs_go = pytest.mark.needs("go", "staticcheck")
 
+BASELINE = ".ci/tidy-baseline.txt"
 BAD_NAME = "inline int BadName = 0;\n"
 UNTYPED = "def double(x):\n    return 2 * x\n"
 UNQUOTED = "echo $1\n"
@@ -29,10 +30,11 @@ class Repository:
             shutil.copy(ROOT / name, folder)
         self.exempt()
         self.modules()
+        self.write({BASELINE: ""})
 
     def git(self, *arguments):
         identity = ["-c", "user.name=test", "-c", "user.email=test@example.invalid", "-c", "commit.gpgsign=false"]
-        subprocess.run(["git", *identity, *arguments], cwd=self.folder, check=True, capture_output=True)
+        return subprocess.run(["git", *identity, *arguments], cwd=self.folder, check=True, capture_output=True).stdout
 
     def write(self, files):
         for name, text in files.items():
@@ -73,6 +75,47 @@ def test_clang_tidy_finds_a_fault_in_the_oldest_of_many_commits(repository):
     assert "file0.cc:1:12: error: invalid case style" in repository.lint(status=1)
     repository.lint("--quick", status=0)
     repository.lint(names[1], status=0)
+
+
+@pytest.fixture
+def fault_in_baseline(repository):
+    """A real baseline has no fault. This one shows whether clang-tidy checks server/old.cc."""
+    repository.modules("server/old.cc", "server/other.cc")
+    repository.write({"server/old.cc": '#include "base/outer.h"\n' + BAD_NAME, "server/other.cc": ""})
+    repository.write({"base/outer.h": '#include "base/inner.h"\n', "base/inner.h": ""})
+    repository.git("add", ".")
+    repository.git("commit", "-m", "baseline")
+    repository.write({BASELINE: f"# A comment\n{repository.git('rev-parse', 'HEAD').decode()}"})
+    return repository
+
+
+@pytest.mark.parametrize("name", ["server/other.cc", "server/new.cc"])
+def test_clang_tidy_checks_only_what_differs_from_the_baseline(fault_in_baseline, name):
+    repository = fault_in_baseline
+    repository.lint(status=0)
+    assert "old.cc:2:12" in repository.lint("server/old.cc", status=1)
+    repository.write({name: BAD_NAME})
+    for step in ["status"], ["add", "."], ["commit", "-m", "fault"], ["commit", "--allow-empty", "-m", "later"]:
+        repository.git(*step)
+        report = repository.lint(status=1)
+        assert f"{name}:1:12" in report and "old.cc" not in report
+
+
+@pytest.mark.parametrize(
+    "name, text",
+    [
+        ("base/inner.h", "// Changed.\n"),
+        ("proto/kvd/new.proto", ""),
+        ("CMakeLists.txt", ""),
+        ("CMakePresets.json", ""),
+        (".clang-tidy", (ROOT / ".clang-tidy").read_text() + "# Changed.\n"),
+        (BASELINE, "1" * 40),
+    ],
+    ids=["header", "proto", "cmake", "presets", "checks", "unknown_commit"],
+)
+def test_clang_tidy_checks_an_unchanged_file_if_its_findings_may_differ(fault_in_baseline, name, text):
+    fault_in_baseline.write({name: text})
+    assert "old.cc:2:12" in fault_in_baseline.lint(status=1)
 
 
 @pytest.mark.parametrize("name", ["proto/used.h", "base/unused.h", "tests/in_no_target.cc", "new_folder/used.cc"])

@@ -142,6 +142,8 @@ def tidy_units(files: Iterable[Path], everything: bool) -> list[Path]:
 def changed_since_baseline(units: list[Path]) -> list[Path]:
     """The units whose findings may differ from the baseline's. That is all of them if the clone lacks its commit."""
     commit = "".join(read_list(BASELINE))
+    if not re.fullmatch("[0-9a-f]{40}", commit):  # A name such as HEAD would move along with the new code.
+        return units
     diff = subprocess.run(["git", "diff", "-z", "--name-only", "--no-renames", commit, "--"], capture_output=True)
     untracked = subprocess.check_output(["git", "ls-files", "-z", "--others", "--exclude-standard"])
     changed = set(map(Path, (diff.stdout + untracked).decode().split("\0")))

@@ -324,8 +324,8 @@ TEST_CASE("at most one cluster acknowledges writes, whatever happens during its 
     if (!run.miscounted()) REQUIRE(run.NotServing() == "");
   }
   if (test::Replays()) return;
-  CHECK(served > kRuns / 2);
-  CHECK(whole > kRuns / 10);
+  CHECK(served > test::Seeds(kRuns).size() / 2);
+  CHECK(whole > test::Seeds(kRuns).size() / 10);
 }
 
 }  // namespace

@@ -18,7 +18,7 @@ uint64_t FromEnvironment(const char* name, uint64_t otherwise) {
 }
 
 void Reject(const std::string& where, const std::string& failure) {
-  FAIL(where << "\n  " << failure << "\n  replay with KVD_SEED=" << Seed());
+  FAIL(where << "\n  " << failure << "\n  replay with KVD_FIRST_SEED=" << Seed());
 }
 
 }  // namespace

@@ -110,8 +110,9 @@ def test_clang_tidy_checks_only_what_differs_from_the_baseline(fault_in_baseline
         ("CMakePresets.json", ""),
         (".clang-tidy", (ROOT / ".clang-tidy").read_text() + "# Changed.\n"),
         (BASELINE, "1" * 40),
+        (BASELINE, "HEAD"),
     ],
-    ids=["header", "proto", "cmake", "presets", "checks", "unknown_commit"],
+    ids=["header", "proto", "cmake", "presets", "checks", "unknown_commit", "moving_name"],
 )
 def test_clang_tidy_checks_an_unchanged_file_if_its_findings_may_differ(fault_in_baseline, name, text):
     fault_in_baseline.write({name: text})

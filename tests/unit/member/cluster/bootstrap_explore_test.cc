@@ -323,7 +323,7 @@ void ExploreSlots(Guard guard) {
   size_t halted = 0;
   for (const uint64_t seed : test::Seeds(kRuns)) CheckSlotsRun(seed, guard, bootstrapped, halted);
   if (test::Replays()) return;
-  CHECK(bootstrapped > kRuns / 2);
+  CHECK(bootstrapped > test::Seeds(kRuns).size() / 2);
   if (guard == Guard::kMarker) CHECK(halted > 10);
 }
 

@@ -75,6 +75,8 @@ class Cache:
                     return
                 seen, pairs = self._changes, self._pairs.copy()
             yield pairs
+            if self._scope.is_inherited:
+                self._scope.check()
 
     def wait_for(self, revision: int, *, timeout: float | None = None) -> None:
         """Waits until the cache includes a write under its prefix, or raises Unavailable."""

@@ -52,7 +52,11 @@ class Stream:
 
 
 class Connection:
-    """Thread-safe. Each attempt retains it, and the channel closes once it is retired and released."""
+    """Thread-safe. Each attempt retains it, and the channel closes once it is retired and released.
+
+    A forked child ends its copies of the parent's attempts when it drops a watch or exits. That must have no effect,
+    because the child shares the parent's socket, and has locks that the parent's threads held during the fork.
+    """
 
     def __init__(self, endpoint: Endpoint, tls: grpc.ChannelCredentials, probe_timeout: float) -> None:
         _check_fork()
@@ -77,13 +81,20 @@ class Connection:
         self._is_retired = False
         self._streams: set[Stream] = set()
         self._is_supervised = False
-        _creators[self] = os.getpid()
+        self._pid = os.getpid()
+        _connections[self] = None
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._pid != os.getpid()
 
     def retain(self) -> None:
         with self._lock:
             self.attempts += 1
 
     def release(self) -> None:
+        if self.is_inherited:
+            return
         with self._lock:
             self.attempts -= 1
             if self.attempts or not self._is_retired:
@@ -110,9 +121,11 @@ class Connection:
                     self._is_supervised = True
             yield stream
         finally:
-            with self._lock:
-                self._streams.discard(stream)
-            stream.call.cancel()
+            # An inherited stream must also stay referenced, or gRPC's finalizer would cancel it.
+            if not self.is_inherited:
+                with self._lock:
+                    self._streams.discard(stream)
+                stream.call.cancel()
 
     def _supervise(self) -> None:
         probe, probed_at = None, time.monotonic()
@@ -140,13 +153,14 @@ class Connection:
                     stream.time_out()
 
 
-_creators: weakref.WeakKeyDictionary[Connection, int] = weakref.WeakKeyDictionary()
+# Unlike a WeakSet in Python 3.11, this can be listed while another thread adds to it.
+_connections: weakref.WeakKeyDictionary[Connection, None] = weakref.WeakKeyDictionary()
 
 
 def _check_fork() -> None:
     """gRPC can abort a child process whose parent had a thread inside a call, even if it uses a new channel."""
-    for reference in _creators.keyrefs():
-        if (connection := reference()) and connection.attempts and _creators[connection] != os.getpid():
+    for reference in _connections.keyrefs():
+        if (connection := reference()) and connection.attempts and connection.is_inherited:
             raise Closed(
                 "gRPC is unusable in this process, because its parent forked during a call or with an open watch, "
                 "cache, lease or lock; create those after the fork, or start processes with spawn or forkserver"

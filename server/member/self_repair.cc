@@ -184,6 +184,9 @@ bool SelfRepair::WithdrawIfDisproved(bool log_intact, bool state_intact) {
     COVER("repair.error_has_passed");
     trusts_checksums_ &= !wrong_bytes;
     disk_.state_corruption().Withdraw(finding.text);
+    // If the same error recurs before the repair record is updated, the record doesn't change, and
+    // nothing else would start the repair again.
+    context_.actor.Post([this] { OnChange(); });
     StartScrubber();
     return true;
   }

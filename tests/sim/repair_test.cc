@@ -139,6 +139,21 @@ TEST_CASE("a member keeps its ID and its files during an outage of its disk") {
   CHECK(story.Get(host, "k") == "v");
 }
 
+TEST_CASE("a member recovers from an I/O error that recurs just as its finding is withdrawn") {
+  Story story(3);
+  REQUIRE(Story::IsDone(story.Put(story.Leader(), "k", "v")));
+  story.AwaitAllCaughtUp();
+  Host& host = story.Follower();
+  const auto is_healthy = [&] { return host.machine().health() == raft::Health::kHealthy; };
+  for (int round = 0; round < 2; ++round) {
+    story.cluster().Await("the withdrawal", is_healthy, 60 * kSecond);
+    host.disk->FailStateRead();
+    REQUIRE_FALSE(is_healthy());
+  }
+  AwaitRepair(story, host);
+  CHECK(story.Get(host, "k") == "v");
+}
+
 TEST_CASE("a log that stays unreadable on a working disk is replaced") {
   const bool restarts = GENERATE(false, true);
   CAPTURE(restarts);

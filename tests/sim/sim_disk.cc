@@ -573,6 +573,13 @@ void SimDisk::SetPassingErrors(const PassingErrors& errors) {
     files_->FailAt(0, test::FaultDisk::Fault::kIoError, test::FaultDisk::Repeat::kEver);
 }
 
+void SimDisk::FailStateRead() {
+  SimStore& store = *stores_.at(state_store_);
+  auto usual = std::exchange(store.read_fails, [] { return true; });
+  store.Check(/*found=*/false).IgnoreError();
+  store.read_fails = std::move(usual);
+}
+
 void SimDisk::CutPower() {
   ++life_;
   next_sync_ = SyncFault::kNone;

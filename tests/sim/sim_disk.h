@@ -69,6 +69,7 @@ class SimDisk {
 
   void SetPassingErrors(const PassingErrors& errors);
   const PassingErrors& passing_errors() const { return errors_; }
+  void FailStateRead();  // Fails one read right now, as if another thread had made it.
   void SetFull(bool full);
   bool full() const { return full_; }
   void FailNextSync(SyncFault fault) { next_sync_ = fault; }
